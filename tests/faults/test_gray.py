@@ -9,7 +9,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from rig import Cluster, Network, Process, until
+from rig import Cluster, Network, Process, b64, until
 from rig.disks import Disk, Syncs
 from rig.network import between
 from workflows.states import ARN, ROLE
@@ -138,8 +138,30 @@ def test_what_is_under_way_when_a_link_is_cut_goes_on_at_once_on_the_new_route(b
 
 
 @pytest.mark.long
+def test_a_wait_for_a_lock_and_a_watch_outlast_cuts_of_their_links(binary, folder):
+    with Network(4) as network, ThreadPoolExecutor() as pool, contextlib.ExitStack() as stack:
+        first, *_, asked = cluster = Cluster(binary, folder, 4, network=network).up()
+        stack.callback(cluster.kill)
+        asked.insist("chain", "resize", 3)
+        asked.insist("node", "drain", 4, "--wait")
+        held = first.call("lock/lock", name=b64("l"))
+        watch = Process(folder / "watch.log").spawn(binary, "--endpoints", asked.address, "watch", "l/", "--prefix", "--rev", 1)
+        waiting = pool.submit(asked.request, "POST /v3/lock/lock", {"name": b64("l")}, timeout=60)
+        until("it waits", lambda: first.call("kv/range", key=b64("l/"), range_end=b64("l0"))["count"] == "2")
+        with network.losing(between([3], [0, 1])):
+            time.sleep(12)  # so that the first member gives up its side of the wait
+            first.call("lock/unlock", key=held["key"])
+            assert waiting.result(timeout=1).status == 200
+            first.insist("put", "l/news", "during")
+            watch.says("during")
+        time.sleep(3)
+        assert first.call("kv/range", key=waiting.result().json()["key"])["count"] == "1"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("others", [[0, 2], [0, 1]], ids=str)
 @pytest.mark.parametrize("method", ["PUT", "GET"])
-def test_a_large_request_or_answer_that_is_lost_shows_the_fault_of_its_link_at_once(binary, folder, method):
+def test_a_large_request_or_answer_that_is_lost_shows_the_fault_of_its_link_at_once(binary, folder, method, others):
     """Nothing else that is large passes between node 4 and the members."""
     with Network(4) as network, contextlib.ExitStack() as stack:
         first, *_, asked = cluster = Cluster(binary, folder, 4, network=network).up()
@@ -149,5 +171,5 @@ def test_a_large_request_or_answer_that_is_lost_shows_the_fault_of_its_link_at_o
         first.insist("put", "a", "x" * 6_000)
         asked.insist("put", "b", 1)
         time.sleep(1)
-        with network.losing(between([3], [0, 2]), above_bytes=1400):
+        with network.losing(between([3], others), above_bytes=1400):
             asked.do(f"{method} /v1/kv/a", "x" * 6_000 if method == "PUT" else None, timeout=1)

@@ -1,5 +1,6 @@
 """A node that is no member gives the answers of a member, and its clients' renewals and watches go on when a member is removed."""
 
+import contextlib
 import json
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -112,6 +113,49 @@ def test_a_renewal_and_streams_that_wait_for_a_paused_head_go_on_when_it_is_remo
         node.call("election/proclaim", leader=leader, value=b64("news"))
         ends = [renewed.result(), read_until(watch, b64("news")), read_until(leaders, b64("news"))]
     assert max(ends) - removed < MOVED_WITHIN_S, [end - removed for end in ends]
+
+
+def queue(node):
+    return [int(kv["lease"]) for kv in node.call("kv/range", key=b64("q/"), range_end=b64("q0"), sort_target="CREATE").get("kvs", [])]
+
+
+@pytest.mark.parametrize("call", ["lock/lock", "election/campaign"])
+def test_a_wait_at_a_spare_keeps_its_place_when_its_member_crashes_and_gives_it_up_when_its_client_goes(binary, folder, call):
+    head, *_, spare = cluster = start(binary, folder)
+    holder, waiter, quitter = leases = [int(spare.call("lease/grant", TTL=60)["ID"]) for _ in range(3)]
+    spare.call(call, name=b64("q"), lease=holder)
+    with ThreadPoolExecutor() as pool, contextlib.ExitStack() as stack:
+        stack.callback(cluster.kill)  # so that no thread waits after a failure
+        waiting = pool.submit(spare.call, call, name=b64("q"), lease=waiter)
+        until("it waits", lambda: waiter in queue(spare))
+        with contextlib.closing(spare.connect()) as connection:
+            connection.request("POST", f"/v3/{call}", json.dumps({"name": b64("q"), "lease": quitter}))
+            until("both wait", lambda: queue(spare) == leases)
+            head.kill()
+            until("the head is removed", lambda: head.number not in members(spare))
+            assert queue(spare) == leases and not waiting.done()
+        until("the client that went has no place", lambda: queue(spare) == [holder, waiter])
+        spare.call("lease/revoke", ID=holder)
+        waiting.result()
+
+
+def test_a_wait_that_reaches_no_member_keeps_its_place_for_the_client_that_asks_again(binary, folder):
+    """A place that is deleted after the answer may hold the lock by then."""
+    *_, only, spare = cluster = start(binary, folder)
+    spare.do("POST /v1/keyspaces", {"name": "far", "prefix": "q/", "replication": "local", "on": [only.number]})
+    holder, waiter = leases = [int(spare.call("lease/grant", TTL=600)["ID"]) for _ in range(2)]
+    until("it has a holder", lambda: spare.request("POST /v3/lock/lock", {"name": b64("q"), "lease": holder}).status == 200)
+    with ThreadPoolExecutor() as pool, contextlib.ExitStack() as stack:
+        stack.callback(cluster.kill)
+        waiting = pool.submit(spare.request, "POST /v3/lock/lock", {"name": b64("q"), "lease": waiter})
+        until("it waits", lambda: queue(spare) == leases)
+        only.kill()
+        assert waiting.result().status != 200
+        only.start()
+        until("it is back", lambda: spare.request("PUT /v1/kv/q/x", "").status == 200)
+        spare.do("DELETE /v1/kv/q/x")
+        time.sleep(1)
+        assert queue(spare) == leases
 
 
 def test_a_watch_goes_on_at_a_node_that_has_left_the_chain(binary, folder):

@@ -140,5 +140,6 @@ def test_a_member_of_two_ends_only_when_it_has_left_however_patient_the_swami_is
         node.found()
     head.insist("put", "a", 1)
     until("the chain is whole", lambda: "2 of 2 members" in head.attempt("chain", "show").stdout)
+    until("nodes can hand over their places", lambda: (tail.metric("quorate_feature_level") or 0) >= 15)
     assert tail.stop() == 0
     assert {"node": 2} not in head.do("GET /v1/chains").json()["chains"][0]["members"]

@@ -18,6 +18,7 @@
 //! access internal alarms resharder     # the gate, and changes of users; the cluster's own keyspaces; alarms; moving keys between shards
 //! route snapshot journals survey       # here or at another member; snapshots and scheduled backups; other nodes' events; questions to them
 //! local removal                        # carries out each request at this node; removes a node that the others can do without
+//! queueing                             # the steps of a wait for a lock or an election
 //! stores peers auth tenants            # this node's keyspaces; other nodes; this node's copy of the users; rates and quotas
 //! cluster hub                          # where keyspaces are, and whether there is a leader; the watchers of one keyspace
 //! request compare_and_set              # all requests and replies; writes with conditions
@@ -41,6 +42,7 @@ mod keys;
 mod limits;
 mod local;
 pub mod peers;
+mod queueing;
 mod removal;
 mod request;
 mod resharder;
@@ -72,8 +74,8 @@ pub use request::{
     BROWSE_LEVEL, BranchRequest, Call, Checksum, Connection, Events, Fits, Granted, History, HistoryRequest,
     InternalRequest, LeaderEvent, LeasedRequest, Listener, Listing, LockQueue, LockQueues, LockRequest, Maintenance,
     Name, Names, NamesRequest, Pages, RangeReply, RangeRequest, Reply, Request, ReshardRequest, Selection, Shard,
-    StreamedRange, TxnReply, VersionsFound, VersionsReply, VersionsRequest, WatchAnswer, WatchEnd, WatchRequest,
-    WatchSpec, WholeRange, are_slow_to_encode, spans_of, typed,
+    StreamedRange, TurnRequest, TxnReply, VersionsFound, VersionsReply, VersionsRequest, WatchAnswer, WatchEnd,
+    WatchRequest, WatchSpec, WholeRange, are_slow_to_encode, spans_of, typed,
 };
 pub use resharder::{RESHARD_BYTES_MAX, Resharder};
 pub use serve::serve_nodes;

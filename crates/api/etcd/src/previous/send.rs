@@ -246,7 +246,9 @@ async fn send_in_etcd_messages(outgoing: OutgoingCall<'_>, request: FrontendRequ
             Reply::Renewed(client::at(answer.header), (answer.ttl > 0).then_some(1_000 * answer.ttl))
         }
         // Only a node that was removed sends these to a port for clients.
-        FrontendRequest::Maintain(..) | FrontendRequest::Versions(..) => return Err(errors::status(&Error::Removed)),
+        FrontendRequest::Maintain(..) | FrontendRequest::Versions(..) | FrontendRequest::Turn(_) => {
+            return Err(errors::status(&Error::Removed));
+        }
         FrontendRequest::Leases => {
             let answer: pb::LeaseLeasesResponse = outgoing.unary(Rpc::LeaseLeases, pb::LeaseLeasesRequest {}).await?;
             Reply::Leases(client::at(answer.header), answer.leases.iter().map(|lease| LeaseId(lease.id)).collect())

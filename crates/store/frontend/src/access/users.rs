@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use crate::auth::{Auth, Event, Need, TERM_WITH_DRIFT, describe_change, random};
 use crate::cluster::Topology;
 use crate::error::{Error, Pending};
-use crate::peers::{Outcome, Peers};
+use crate::peers::{Outcome, Peers, Traffic};
 use crate::request::{Call, Caller, Request};
 
 /// How long the status waits for the newest revision while authentication is off.
@@ -194,7 +194,10 @@ impl Users {
             let has_read = if node == self.topology.me() {
                 self.auth.read_again(&self.topology).await.is_ok()
             } else {
-                let outcome = self.peers.send_to_node_port(node, &Call::of_node(), &Request::RefreshUsers).await;
+                let outcome = self
+                    .peers
+                    .send_to_node_port(node, Traffic::Repeatable, &Call::of_node(), &Request::RefreshUsers)
+                    .await;
                 matches!(outcome, Outcome::Answered(Ok(_)))
             };
             if has_read {

@@ -117,6 +117,7 @@ fn of_request(request: &Request) -> Vec<Need<'static>> {
         | Request::CorruptAlarms(_)
         | Request::LowerAlarm(..)
         | Request::Maintain(..)
+        | Request::Turn(_)
         | Request::RefreshUsers
         | Request::Branch(..)
         | Request::Internal(..)

@@ -4,32 +4,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_kv::lock::{Place, QueueRequest};
-use quorate_kv::{Command, LeaseId, Span, TxnDone};
+use quorate_kv::lock::Place;
+use quorate_kv::{Command, Span, TxnDone};
 
-use super::queue::{Queue, Waiter, Withdraw};
+use super::queue::Queue;
 use crate::declined::Declined;
 use crate::error::Error;
 use crate::request::{Reply, typed};
 use crate::stores::Stores;
-
-pub(super) async fn campaign(
-    stores: &Arc<Stores>,
-    waiter: Waiter<'_>,
-    name: &Bytes,
-    lease: LeaseId,
-    value: &Bytes,
-) -> Result<Reply, Declined> {
-    let mut queue = Queue::named(stores, name)?;
-    let (place, there) = queue.join(&QueueRequest::election(name, lease, value.clone())).await?;
-    let withdraw = Withdraw::on_drop(&queue, &place);
-    if there.is_some_and(|there| there != *value) {
-        proclaim(stores, &place, value).await?;
-    }
-    let turned = queue.wait_for_turn(&place, waiter).await;
-    withdraw.on_ended(&turned).await;
-    Ok(Reply::Holds(turned?, place))
-}
 
 pub(super) async fn proclaim(stores: &Stores, place: &Place, value: &Bytes) -> Result<Reply, Declined> {
     if place.key.is_empty() {

@@ -3,51 +3,30 @@
 
 use std::slice;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_client::api::Saying;
-use quorate_kv::lock::{Place, QueueRequest, deadlock};
+use quorate_kv::lock::{Place, deadlock};
 use quorate_kv::{Command, Delete, KeyValue, LeaseId, Span};
 use quorate_node::parse;
-use tokio::time::timeout;
 
-use super::queue::{Queue, Waiter, Withdraw};
+use super::queue::{Queue, Waiter};
 use crate::declined::Declined;
 use crate::error::Error;
-use crate::request::{LockRequest, Reply};
+use crate::request::{Reply, TurnRequest};
 use crate::stores::{Store, Stores, read_offloaded};
 
-pub(super) async fn lock(stores: &Arc<Stores>, waiter: Waiter<'_>, request: &LockRequest) -> Result<Reply, Declined> {
-    let LockRequest { name, lease, mode, value, has_other_locks, is_resumable, wait_ms } = request;
-    let claim = QueueRequest::lock(name, *lease, *mode, value.clone());
-    let mut queue = Queue::named(stores, name)?;
-    let (place, there) = queue.join(&claim).await?;
-    // If this client disconnects, delete its place, with two exceptions. A place that existed already belongs to an
-    // earlier call, and may hold the lock. A client that named its place deletes it itself, or continues to wait,
-    // perhaps at another node, so that place stays until its lease ends.
-    let withdraw = (there.is_none() && !is_resumable).then(|| Withdraw::on_drop(&queue, &place));
-    // Only a client that holds other locks can complete a cycle, and such a client says that it does.
-    if there.is_none()
-        && *has_other_locks
-        && let Some(names) = find_deadlock(&queue.store, &place).await?
-    {
-        queue.leave(&place).await?;
+/// Waits until a place is the first of its queue. This changes nothing.
+pub(super) async fn turn(stores: &Arc<Stores>, waiter: Waiter<'_>, request: &TurnRequest) -> Result<Reply, Declined> {
+    let TurnRequest { place, seeks_deadlock, waits } = request;
+    let queue = Queue::holding(stores, Span::prefix(place.queue.clone()))?;
+    if *seeks_deadlock && let Some(names) = find_deadlock(&queue.store, place).await? {
         return Err(Error::Deadlock(names).into());
     }
-    if *wait_ms == Some(0) && place.ahead(&queue.store.view_from(place.created).await?).is_some() {
-        queue.leave(&place).await?;
+    if !waits && place.ahead(&queue.store.view_from(place.created).await?).is_some() {
         return Err(Error::LockHeld.into());
     }
-    let waiting = queue.wait_for_turn(&place, waiter);
-    let turned = match wait_ms.filter(|wait_ms| *wait_ms > 0) {
-        Some(wait_ms) => timeout(Duration::from_millis(wait_ms), waiting).await.map_err(|_| Error::LockHeld)?,
-        None => waiting.await,
-    };
-    if let Some(withdraw) = withdraw {
-        withdraw.on_ended(&turned).await;
-    }
-    Ok(Reply::Holds(turned?, place))
+    Ok(Reply::Holds(queue.wait_for_turn(place, waiter).await?, place.clone()))
 }
 
 pub(super) async fn unlock(stores: &Stores, key: &Bytes) -> Result<Reply, Declined> {

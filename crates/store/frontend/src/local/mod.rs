@@ -26,6 +26,7 @@ use crate::auth::Auth;
 use crate::cluster::{LeaderStatus, Topology};
 use crate::declined::Declined;
 use crate::error::Pending;
+use crate::queueing::{self, Steps};
 use crate::request::{Call, Reply, Request};
 use crate::stop::Stop;
 use crate::stores::Stores;
@@ -33,6 +34,7 @@ pub(crate) use queue::Queue;
 use queue::Waiter;
 
 /// Carries out requests at this node; see the module.
+#[derive(Clone)]
 pub(crate) struct Local {
     pub stores: Arc<Stores>,
     pub topology: Arc<Topology>,
@@ -65,11 +67,10 @@ impl Local {
             Request::Leased(number, request) => leases::answer(stores, *number, request).boxed(),
             Request::Names(request) => browse::names(stores, request).boxed(),
             Request::History(request) => browse::history(stores, request).boxed(),
-            Request::Lock(request) => locks::lock(stores, self.waiter(call), request).boxed(),
+            Request::Lock(request) => queueing::lock(self, call, request).boxed(),
+            Request::Turn(request) => locks::turn(stores, Waiter { call, stop: &self.stop }, request).boxed(),
             Request::Unlock(key) => locks::unlock(stores, key).boxed(),
-            Request::Campaign { name, lease, value } => {
-                elections::campaign(stores, self.waiter(call), name, *lease, value).boxed()
-            }
+            Request::Campaign { name, lease, value } => queueing::campaign(self, call, name, *lease, value).boxed(),
             Request::Proclaim(place, value) => elections::proclaim(stores, place, value).boxed(),
             Request::Leader(name) => elections::leader(stores, name).boxed(),
             Request::Resign(place) => elections::resign(stores, place).boxed(),
@@ -85,12 +86,18 @@ impl Local {
         }
     }
 
-    fn waiter<'a>(&'a self, call: &'a Call) -> Waiter<'a> {
-        Waiter { call, stop: &self.stop }
-    }
-
     /// A client that requires a leader is not served by a node that knows none, but another member may know one.
     fn check_leader(&self, call: &Call) -> Result<(), Declined> {
         self.leader.check(call).map_err(|_| Declined::NotHere)
+    }
+}
+
+impl Steps for Local {
+    fn topology(&self) -> &Topology {
+        &self.topology
+    }
+
+    fn take<'a>(&'a self, call: &'a Call, step: &'a Request) -> Pending<'a, Reply, Declined> {
+        self.answer(call, step)
     }
 }

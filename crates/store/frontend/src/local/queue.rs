@@ -2,8 +2,7 @@
 //! first key holds the lock, or leads the election.
 //!
 //! Each client waits only for the place before its own, so a release wakes one client instead of all of them. The hub
-//! wakes it with the event itself. If a client disconnects while it waits, its key is deleted. If its lease ends while
-//! it waits, it gets an error at once.
+//! wakes it with the event itself. If its lease ends while it waits, it gets an error at once.
 //!
 //! The order is safe for three reasons. (1) A key's place is its creation revision, which the log assigns. (2) All
 //! places before a key existed when the key was created, so a view that contains the key shows all of them. (3) A key
@@ -15,12 +14,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_kv::lock::{Place, QueueRequest, holder, queue_of};
+use quorate_kv::lock::{Place, holder, queue_of};
 use quorate_kv::{Command, KeyValue, LeaseId, Revision, Span};
 
 use crate::declined::Declined;
 use crate::error::Error;
-use crate::request::{Call, WatchSpec, expected, typed};
+use crate::request::{Call, WatchSpec};
 use crate::stop::Stop;
 use crate::stores::{Store, Stores};
 
@@ -50,19 +49,6 @@ impl Queue {
     /// The queue whose places include the keys of `span`.
     pub(super) fn holding(stores: &Arc<Stores>, span: Span) -> Result<Self, Declined> {
         Ok(Self { stores: Arc::clone(stores), store: stores.store_of(&[span])? })
-    }
-
-    /// Joins the queue. A lease has one place in each queue. If it has one already, this returns that place and the value
-    /// of its key. Afterwards `store` is that of the place's keyspace, which may have opened during this call.
-    ///
-    /// If a client disconnects before it learns of its place, the place stays until the lease ends, as in etcd: the
-    /// client may have repeated its request at another node, and hold the lock there.
-    pub(super) async fn join(&mut self, claim: &QueueRequest) -> Result<(Place, Option<Bytes>), Declined> {
-        let join = Command::Txn(claim.join());
-        self.store.check_kind(&join)?;
-        let ((revision, done, _), store) = self.stores.propose_with_permit(Arc::clone(&self.store), &join).await?;
-        self.store = store;
-        Ok(expected(claim.joined(revision, &typed(done)?))?)
     }
 
     /// Waits until `place` is the first of its queue, and renews its lease meanwhile, as etcd does. Returns the store's
@@ -132,39 +118,6 @@ impl Queue {
 impl Waiter<'_> {
     fn on_stop(self) -> Declined {
         if self.call.forwarded_for.is_some() { Declined::NotHere } else { Error::Stopped.into() }
-    }
-}
-
-/// Makes a client leave the queue if it disconnects while it waits.
-pub(super) struct Withdraw {
-    waiting: Option<(Queue, Place)>,
-}
-
-impl Withdraw {
-    pub fn on_drop(queue: &Queue, place: &Place) -> Self {
-        Self { waiting: Some((queue.clone(), place.clone())) }
-    }
-
-    /// The wait has ended like this. The place stays if the client has its turn, or if its request goes on at another member.
-    pub async fn on_ended(mut self, turned: &Result<Revision, Declined>) {
-        if let (Some((queue, place)), Err(Declined::Refused(Error::Stopped))) = (&self.waiting, turned) {
-            // The client asks another node as soon as it has the answer, and must not find a place that is about to be deleted.
-            let _ = queue.leave(place).await; // if this fails, the place disappears when its lease ends
-        }
-        if matches!(turned, Ok(_) | Err(Declined::NotHere | Declined::Refused(Error::Stopped))) {
-            self.waiting = None;
-        }
-    }
-}
-
-impl Drop for Withdraw {
-    fn drop(&mut self) {
-        if let Some((queue, place)) = self.waiting.take() {
-            tokio::spawn(async move {
-                // If this fails, the place disappears when its lease ends.
-                let _ = queue.leave(&place).await;
-            });
-        }
     }
 }
 

@@ -10,6 +10,7 @@
 //! node on its port for nodes. And its channels do not hand back a request that they never sent.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -43,15 +44,29 @@ pub(super) struct Connections {
 
 /// What a connection carries.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Traffic {
+pub(crate) enum Traffic {
     Repeatable,
     Unrepeatable,
+}
+
+/// An open connection.
+#[derive(Clone)]
+pub(super) struct Connection {
+    pub sender: SendRequest<Body>,
+    is_severed: Arc<AtomicBool>,
+}
+
+impl Connection {
+    /// Whether this node has ended the connection, because its route was bypassed.
+    pub fn is_severed(&self) -> bool {
+        self.is_severed.load(Ordering::Relaxed)
+    }
 }
 
 /// A connection from the moment at which it is dialed.
 struct Dial {
     /// `None` if the dial failed.
-    connection: Shared<BoxFuture<'static, Option<SendRequest<Body>>>>,
+    connection: Shared<BoxFuture<'static, Option<Connection>>>,
     route: Route,
     wait_until: Instant,
     /// Tells whether the TLS settings have changed since the dial began.
@@ -60,7 +75,7 @@ struct Dial {
 
 impl Connections {
     /// The connection to a node; `None` if there is none soon. Dials if need be.
-    pub async fn to(&self, node: NodeId, traffic: Traffic, exchange: &Exchange<Message>) -> Option<SendRequest<Body>> {
+    pub async fn to(&self, node: NodeId, traffic: Traffic, exchange: &Exchange<Message>) -> Option<Connection> {
         let (connection, wait_until) = {
             let (route, mut dials) = (exchange.use_route(node), lock(&self.dials));
             let key = (node, traffic);
@@ -89,17 +104,20 @@ impl Dial {
                 () = exchange.until_bypassed(node, route) => return None,
             };
             let stream = exchange.metered(node, stream);
+            let is_severed = Arc::new(AtomicBool::new(false));
+            let severs = Arc::clone(&is_severed);
             let bypassed = async move {
                 exchange.until_bypassed(node, route).await;
                 if traffic == Traffic::Unrepeatable {
                     sleep(SILENT_AFTER).await;
                     exchange.until_bypassed(node, route).await;
                 }
+                severs.store(true, Ordering::Relaxed);
             };
             let stream = TokioIo::new(Severable::new(stream, bypassed));
-            let (connection, driver) = client_of_nodes().handshake(stream).await.ok()?;
+            let (sender, driver) = client_of_nodes().handshake(stream).await.ok()?;
             tokio::spawn(driver);
-            Some(connection)
+            Some(Connection { sender, is_severed })
         };
         let connection = dialing.boxed().shared();
         tokio::spawn(connection.clone().map(drop));
@@ -107,7 +125,7 @@ impl Dial {
     }
 
     fn is_usable(&self) -> bool {
-        let is_open = |dialed: &Option<SendRequest<Body>>| dialed.as_ref().is_some_and(|sender| !sender.is_closed());
+        let is_open = |dialed: &Option<Connection>| dialed.as_ref().is_some_and(|it| !it.sender.is_closed());
         self.connection.peek().is_none_or(is_open) && matches!(self.settings.has_changed(), Ok(false))
     }
 }

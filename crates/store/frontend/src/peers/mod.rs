@@ -21,7 +21,6 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, stream};
 use http::{HeaderValue, Request as HttpRequest, Response};
 use hyper::body::Incoming;
-use hyper::client::conn::http2::SendRequest;
 use quorate_backup::Piece;
 use quorate_kv::KeyValue;
 use quorate_model::{NodeId, Wire};
@@ -36,8 +35,8 @@ use crate::limits::{LONG, MemoryPermit};
 use crate::request::{
     Call, LeaderEvent, Listener, RangeReply, Reply, Request, Retry, Shard, WatchAnswer, WatchRequest,
 };
-pub(crate) use connections::DIAL_MAX;
-use connections::{Connections, Traffic};
+use connections::{Connection, Connections};
+pub(crate) use connections::{DIAL_MAX, Traffic};
 pub(crate) use messages::{
     Body, EVENTS, EXPORT, Messages, OBSERVE, REQUEST, SURVEY, TERM, TERM_HEADER, TRACE_HEADER, TRACE_NAME, WATCH,
     encode_answer, message_stream, single_message,
@@ -84,6 +83,8 @@ pub enum Outcome {
     Unsent,
     /// The node may have received the request, and whether the request took effect is unknown.
     Unknown,
+    /// The same, because this node has left the route. The other node is not to blame.
+    Severed,
 }
 
 impl Peers {
@@ -97,17 +98,22 @@ impl Peers {
     }
 
     /// Sends a request to another node, and waits for its outcome.
-    pub(crate) async fn send(&self, peer: &Peer, call: &Call, request: &Request) -> Outcome {
+    pub(crate) async fn send(&self, peer: &Peer, traffic: Traffic, call: &Call, request: &Request) -> Outcome {
         match self.client_ports() {
             Some(client) => client.send(peer, call, request).await,
-            None => self.send_to_node_port(peer.node, call, request).await,
+            None => self.send_to_node_port(peer.node, traffic, call, request).await,
         }
     }
 
     /// The same for a request that the port for clients does not have.
-    pub(crate) async fn send_to_node_port(&self, node: NodeId, call: &Call, request: &Request) -> Outcome {
+    pub(crate) async fn send_to_node_port(
+        &self,
+        node: NodeId,
+        traffic: Traffic,
+        call: &Call,
+        request: &Request,
+    ) -> Outcome {
         let retry = request.retry();
-        let traffic = if retry == Retry::Never { Traffic::Unrepeatable } else { Traffic::Repeatable };
         let Some(mut connection) = self.connection(node, traffic).await else { return Outcome::Unsent };
         let body = single_message(encode_message(&(call.clone(), request.clone())));
         let mut request = post(REQUEST, body);
@@ -116,7 +122,7 @@ impl Peers {
             let value = HeaderValue::try_from(call.to_string()).expect("digits and dots");
             request.headers_mut().insert(TRACE_HEADER, value);
         }
-        match connection.try_send_request(request).await {
+        let answered = match connection.sender.try_send_request(request).await {
             Ok(response) => {
                 match traced {
                     Some(call) => call.on_reply_taken(),
@@ -124,31 +130,42 @@ impl Peers {
                 }
                 let term = response.headers().get(TERM_HEADER).and_then(|term| term.to_str().ok()?.parse().ok());
                 self.topology.keyspace.on_announced_term(term.unwrap_or(0));
-                answer(response, retry).await.map_or(Outcome::Unknown, Outcome::Answered)
+                answer(response, retry).await
             }
             Err(mut error) => {
                 // The error still contains the request if it was never sent.
-                if error.take_message().is_some() { Outcome::Unsent } else { Outcome::Unknown }
+                if error.take_message().is_some() {
+                    return Outcome::Unsent;
+                }
+                None
             }
+        };
+        match answered {
+            Some(answer) => Outcome::Answered(answer),
+            None if connection.is_severed() => Outcome::Severed,
+            None => Outcome::Unknown,
         }
     }
 
     /// Tells a node the term that this node knows, and returns the term that the other node knows.
     pub(crate) async fn exchange_terms(&self, node: NodeId, term: u64) -> Option<u64> {
-        let mut answers = self.open_stream(node, TERM, single_message(encode_message(&term))).await.ok()?;
+        let mut answers =
+            self.open_stream(node, Traffic::Repeatable, TERM, single_message(encode_message(&term))).await.ok()?;
         Some(answers.next().await?.unwrap_or(0)) // a node that refuses this node tells it nothing
     }
 
     /// Asks a node for the next events after a cursor. `None` if it does not answer.
     pub(crate) async fn events_after(&self, node: NodeId, cursor: String) -> Option<Bytes> {
-        let mut answers = self.open_stream(node, EVENTS, single_message(encode_message(&cursor))).await.ok()?;
+        let mut answers =
+            self.open_stream(node, Traffic::Repeatable, EVENTS, single_message(encode_message(&cursor))).await.ok()?;
         answers.next().await?.ok()
     }
 
     /// Asks a node a question about itself. `None` if it does not answer.
     pub(crate) async fn survey(&self, node: NodeId, name: &str, question: Bytes) -> Option<Result<Bytes, String>> {
         let body = single_message(encode_message(&(name.to_owned(), question)));
-        let mut answers = self.open_stream::<(Bytes, Option<String>)>(node, SURVEY, body).await.ok()?;
+        let mut answers =
+            self.open_stream::<(Bytes, Option<String>)>(node, Traffic::Repeatable, SURVEY, body).await.ok()?;
         let (answer, refusal) = answers.next().await?.ok()?;
         Some(refusal.map_or(Ok(answer), Err))
     }
@@ -174,6 +191,7 @@ impl Peers {
     pub(crate) async fn watch_at(
         &self,
         peer: &Peer,
+        traffic: Traffic,
         listener: Listener,
         requests: RequestStream,
     ) -> Result<AnswerStream<WatchAnswer>, Error> {
@@ -182,12 +200,12 @@ impl Peers {
         }
         let requests = requests.map(|request| encode_message(&request));
         let body = message_stream(stream::iter([encode_message(&listener)]).chain(requests));
-        self.open_stream(peer.node, WATCH, body).await
+        self.open_stream(peer.node, traffic, WATCH, body).await
     }
 
     /// Asks another node for the pieces of a keyspace.
     pub(crate) async fn export_at(&self, peer: &Peer, shard: Shard) -> Result<AnswerStream<Piece>, Error> {
-        self.open_stream(peer.node, EXPORT, single_message(encode_message(&shard))).await
+        self.open_stream(peer.node, Traffic::Unrepeatable, EXPORT, single_message(encode_message(&shard))).await
     }
 
     /// Observes an election at another node.
@@ -200,7 +218,13 @@ impl Peers {
         if let Some(client) = self.client_ports() {
             return client.observe(peer, call, name).await;
         }
-        self.open_stream(peer.node, OBSERVE, single_message(encode_message(&(call.clone(), name.clone())))).await
+        self.open_stream(
+            peer.node,
+            Traffic::Repeatable,
+            OBSERVE,
+            single_message(encode_message(&(call.clone(), name.clone()))),
+        )
+        .await
     }
 
     /// The client ports of other nodes, if this node sends requests there instead of to their node ports. It does so
@@ -215,19 +239,19 @@ impl Peers {
         self.client_ports.as_deref().filter(|_| is_used)
     }
 
-    async fn connection(&self, node: NodeId, traffic: Traffic) -> Option<SendRequest<Body>> {
+    async fn connection(&self, node: NodeId, traffic: Traffic) -> Option<Connection> {
         self.connections.to(node, traffic, self.exchange.as_ref()?).await
     }
 
     async fn open_stream<T: Wire + Send + 'static>(
         &self,
         node: NodeId,
+        traffic: Traffic,
         path: &str,
         body: Body,
     ) -> Result<AnswerStream<T>, Error> {
-        let traffic = if path == EXPORT { Traffic::Unrepeatable } else { Traffic::Repeatable };
         let mut connection = self.connection(node, traffic).await.ok_or(Error::NoLeader)?;
-        let response = connection.send_request(post(path, body)).await.map_err(|_| Error::NoLeader)?;
+        let response = connection.sender.send_request(post(path, body)).await.map_err(|_| Error::NoLeader)?;
         Ok(Messages::of(response.into_body(), ANSWER_BYTES_MAX).answers())
     }
 }

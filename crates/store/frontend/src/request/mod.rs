@@ -146,6 +146,8 @@ pub enum Request {
     Maintain(u32, Maintenance),
     /// Reads the base with this name. From feature level 15 on.
     Versions(Bytes, VersionsRequest),
+    /// The step of a lock or a campaign that waits. From feature level 15 on.
+    Turn(Box<TurnRequest>),
 }
 
 /// Reads keys.
@@ -217,6 +219,16 @@ impl LockRequest {
     }
 }
 
+/// A wait until a place is the first of its queue.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TurnRequest {
+    pub(crate) place: Place,
+    /// Whether to refuse a place that completes a cycle of clients that wait for each other.
+    pub(crate) seeks_deadlock: bool,
+    /// If not, a place that is not the first is refused at once.
+    pub(crate) waits: bool,
+}
+
 /// What the resharder (see `resharder`) sends to a shard.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ReshardRequest {
@@ -254,6 +266,7 @@ impl Request {
             | Self::CheckLease(_)
             | Self::RenewLease(_)
             | Self::Versions(..)
+            | Self::Turn(_)
             | Self::Maintain(
                 _,
                 Maintenance::Alarms | Maintenance::Defragment | Maintenance::Hash | Maintenance::HashHistory(_),
@@ -280,7 +293,8 @@ impl Request {
 
     /// Whether other nodes may get the request while the cluster has this feature level. The senders of older requests check it themselves.
     pub(crate) fn is_known_at(&self, level: u32) -> bool {
-        level >= ROUTED_LEVEL || !matches!(self, Self::RenewLease(_) | Self::Maintain(..) | Self::Versions(..))
+        level >= ROUTED_LEVEL
+            || !matches!(self, Self::RenewLease(_) | Self::Maintain(..) | Self::Versions(..) | Self::Turn(_))
     }
 
     /// One of the request's keys, by which its keyspace is found: all of its keys are in one keyspace. A request
@@ -303,6 +317,7 @@ impl Request {
             Self::Versions(name, _) => Versions::of(name.clone()).span().start().clone(),
             Self::RenewLease(_) | Self::Maintain(..) => Bytes::new(),
             Self::Unlock(key) => key.clone(),
+            Self::Turn(request) => request.place.key.clone(),
             Self::Proclaim(place, _) | Self::Resign(place) => place.key.clone(),
             Self::Reshard(..) | Self::CorruptAlarms(_) | Self::LowerAlarm(..) => Bytes::new(),
             Self::RefreshUsers | Self::CheckLease(_) | Self::Branch(..) | Self::Internal(..) => Bytes::new(),
@@ -341,6 +356,7 @@ pub fn spans_of(txn: &Txn) -> Vec<Span> {
 }
 
 wire_struct!(LockRequest { name, lease, mode, value, has_other_locks, is_resumable, wait_ms });
+wire_struct!(TurnRequest { place, seeks_deadlock, waits });
 wire_struct!(Call { caller, requires_leader, operation_id, forwarded_for });
 
 wire_enum! { Request, "request",
@@ -351,7 +367,7 @@ wire_enum! { Request, "request",
     20 => Names(request), 21 => History(request), 22 => Leased(number, request),
     40 => RefreshUsers, 41 => CheckLease(check), 50 => Internal(number, request),
     60 => Branch(number, request),
-    70 => RenewLease(lease), 71 => Maintain(number, request), 72 => Versions(name, request),
+    70 => RenewLease(lease), 71 => Maintain(number, request), 72 => Versions(name, request), 73 => Turn(request),
 }
 
 wire_struct!(RangeRequest { range, serializable, page_bytes, accepts_stream, shard });

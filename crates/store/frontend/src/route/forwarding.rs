@@ -8,7 +8,7 @@
 //!
 //! | the member crashes, or leaves the keyspace, while it has | then |
 //! |-----------------------------------------------------------|------|
-//! | a read | this node asks the next member |
+//! | a read, or the wait for a lock (see `queueing`) | this node asks the next member |
 //! | a write to a keyspace on a log | this node asks the next member: the write has an operation id, so it is applied only once |
 //! | anything else | the client gets an error that says that the outcome is unknown |
 //!
@@ -26,7 +26,7 @@ use super::ids::WriteId;
 use crate::cluster::{Peer, REROUTE_WAIT_MAX, SILENT_AFTER};
 use crate::declined::Declined;
 use crate::error::Error;
-use crate::peers::{DIAL_MAX, Outcome};
+use crate::peers::{DIAL_MAX, Outcome, Traffic};
 use crate::request::{Call, ROUTED_LEVEL, Reply, Request, Retry};
 
 /// How long a request pauses between two attempts.
@@ -105,6 +105,7 @@ impl<'f> Forwarding<'f> {
             if was_declined && self.since.elapsed() < SILENT_SKIPPED_FOR && self.router.topology.is_silent(peer.node) {
                 continue;
             }
+            let sent_at = Instant::now();
             let outcome = tokio::select! {
                 outcome = self.send(number, &peer) => Some(outcome),
                 () = self.router.topology.until_left(number, peer.node), if self.may_resend(number) => None,
@@ -117,6 +118,10 @@ impl<'f> Forwarding<'f> {
                     None
                 }
             };
+            if matches!(self.request, Request::Turn(_)) && sent_at.elapsed() > REROUTE_WAIT_MAX {
+                // A wait may last for hours, and what has gone wrong before it does not count against the next attempt.
+                (self.since, self.has_lost_connection, self.has_given_up) = (Instant::now(), false, false);
+            }
             match outcome {
                 // Between nodes, this error says that the member has declined the request.
                 Some(Outcome::Answered(Err(Error::NoLeader))) => {
@@ -130,14 +135,16 @@ impl<'f> Forwarding<'f> {
                 // This node will learn which keyspace has the keys now.
                 Some(Outcome::Answered(Err(Error::KeysMoved | Error::NodesOnly))) => may_succeed_later = true,
                 Some(Outcome::Unsent) => is_dialing |= self.router.peers.may_reach(peer.node),
-                Some(Outcome::Unknown) | None if self.may_resend(number) => {
-                    if outcome.is_some() && std::mem::replace(&mut self.has_lost_connection, true) {
+                Some(Outcome::Unknown | Outcome::Severed) | None if self.may_resend(number) => {
+                    if matches!(outcome, Some(Outcome::Unknown))
+                        && std::mem::replace(&mut self.has_lost_connection, true)
+                    {
                         return Err(Error::TimedOut);
                     }
                     self.unknown = Some(number).filter(|_| self.request.retry() != Retry::Freely);
                     (may_succeed_later, self.since) = (true, Instant::now());
                 }
-                Some(Outcome::Unknown) | None => return Err(Error::TimedOut),
+                Some(Outcome::Unknown | Outcome::Severed) | None => return Err(Error::TimedOut),
                 Some(Outcome::Answered(Err(Error::TooManyOperationIds | Error::AnswerNotRemembered)))
                     if self.id.is_some() && self.unknown.is_none() =>
                 {
@@ -197,6 +204,7 @@ impl<'f> Forwarding<'f> {
 
     async fn send(&self, number: u32, peer: &Peer) -> Outcome {
         let call = Call { forwarded_for: self.router.topology.forwarded_for(number), ..self.call_for(number) };
-        self.router.peers.send(peer, &call, &self.request).await
+        let traffic = if self.may_resend(number) { Traffic::Repeatable } else { Traffic::Unrepeatable };
+        self.router.peers.send(peer, traffic, &call, &self.request).await
     }
 }

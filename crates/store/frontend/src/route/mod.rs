@@ -18,11 +18,15 @@ use crate::declined::Declined;
 use crate::error::{Error, Pending};
 use crate::local::Local;
 use crate::peers::Peers;
-use crate::request::{BROWSE_LEVEL, Call, Fits, RangeReply, RangeRequest, Reply, Request, Written, typed};
+use crate::queueing::{self, Steps};
+use crate::request::{
+    BROWSE_LEVEL, Call, Fits, ROUTED_LEVEL, RangeReply, RangeRequest, Reply, Request, Written, typed,
+};
 use forwarding::Forwarding;
 use ids::InFlight;
 
 /// Takes a request to a node that can answer it. It checks no permissions, and so is no part of the crate's interface.
+#[derive(Clone)]
 pub(crate) struct Router {
     pub local: Local,
     topology: Arc<Topology>,
@@ -38,9 +42,18 @@ impl Router {
 
     /// Answers any request.
     pub async fn answer(&self, call: &Call, request: &Request) -> Result<Reply, Error> {
-        match self.local.answer(call, request).await {
-            Err(Declined::NotHere) => self.forward(call, request.clone()).await,
-            done => Ok(done?),
+        // Otherwise one member takes all steps of a wait.
+        let takes_steps =
+            || call.forwarded_for.is_none() && self.topology.level() >= ROUTED_LEVEL && !self.topology.was_removed();
+        match request {
+            Request::Lock(request) if takes_steps() => Ok(Box::pin(queueing::lock(self, call, request)).await?),
+            Request::Campaign { name, lease, value } if takes_steps() => {
+                Ok(Box::pin(queueing::campaign(self, call, name, *lease, value)).await?)
+            }
+            _ => match self.local.answer(call, request).await {
+                Err(Declined::NotHere) => self.forward(call, request.clone()).await,
+                done => Ok(done?),
+            },
         }
     }
 
@@ -121,5 +134,15 @@ impl Router {
                 None => self.topology.number_of(&Span::Key(request.key())),
             },
         }
+    }
+}
+
+impl Steps for Router {
+    fn topology(&self) -> &Topology {
+        &self.topology
+    }
+
+    fn take<'a>(&'a self, call: &'a Call, step: &'a Request) -> Pending<'a, Reply, Declined> {
+        Box::pin(async move { Ok(self.local.stop.ends_wait(self.answer(call, step)).await??) })
     }
 }

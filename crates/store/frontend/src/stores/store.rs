@@ -230,11 +230,10 @@ impl Store {
         })
     }
 
-    /// Waits until this node has applied `revision`, and returns its view.
+    /// A view that has `revision`, which is committed. It may be stale.
     pub(crate) async fn view_from(&self, revision: Revision) -> Result<View, Declined> {
-        let mut revisions = self.keyspace.revisions();
-        revisions.wait_for(|reached| *reached >= revision).await.map_err(|_| Error::Stopped)?;
-        self.local_view().await
+        let view = self.local_view().await?;
+        if view.revision() >= revision { Ok(view) } else { self.view_of_all().await }
     }
 
     /// A linearizable view of everything. It does not wait for prepared branches.

@@ -31,7 +31,7 @@ use crate::cluster::LEADERLESS_MAX;
 use crate::error::Error;
 use crate::hub::WATCHERS_MAX;
 use crate::limits::{AnswerSender, Answers};
-use crate::peers::AnswerStream;
+use crate::peers::{AnswerStream, Traffic};
 use crate::request::{Call, Listener, NO_WATCH_ID, WatchAnswer, WatchEnd, WatchRequest, WatchSpec};
 
 /// The pause before the next member is tried.
@@ -243,9 +243,7 @@ impl Relay {
     /// Ends the watchers that cannot continue at another member: their keys were moved to another keyspace, or the
     /// keyspace gossips, so that their revisions mean something only to the replica that counted them.
     async fn end_moved(&mut self) -> Result<(), Error> {
-        let mounts = self.watches.topology.mounts.all();
-        let gossips =
-            mounts.iter().any(|mount| mount.number == self.number && mount.replication == Replication::Gossip);
+        let gossips = self.gossips();
         let is_held = |watcher: &Watcher| {
             self.watches.topology.number_of(&watcher.spec.routed_span()).is_ok_and(|at| at == self.number)
         };
@@ -254,6 +252,11 @@ impl Relay {
             self.end(id, self.refusal(Error::WatchMoved)).await?;
         }
         Ok(())
+    }
+
+    fn gossips(&self) -> bool {
+        let mounts = self.watches.topology.mounts.all();
+        mounts.iter().any(|mount| mount.number == self.number && mount.replication == Replication::Gossip)
     }
 
     /// Opens a stream at this node, if it is a member of the keyspace, or else at one of the other members, in turn.
@@ -283,7 +286,8 @@ impl Relay {
         }
         let peer = others.swap_remove(attempt.checked_rem(others.len())?);
         let listener = Listener { forwarded_for: self.watches.topology.forwarded_for(self.number), ..self.listener };
-        let opening = self.watches.peers.watch_at(&peer, listener, outgoing.boxed());
+        let traffic = if self.gossips() { Traffic::Unrepeatable } else { Traffic::Repeatable };
+        let opening = self.watches.peers.watch_at(&peer, traffic, listener, outgoing.boxed());
         let answers = tokio::select! {
             opened = timeout(OPEN_WITHIN, opening) => opened.ok()?.ok()?,
             () = self.watches.topology.until_left(self.number, peer.node) => return None,
