@@ -149,9 +149,9 @@ def test_a_wait_that_reaches_no_member_keeps_its_place_for_the_client_that_asks_
         stack.callback(cluster.kill)
         waiting = pool.submit(spare.request, "POST /v3/lock/lock", {"name": b64("q"), "lease": waiter})
         until("it waits", lambda: queue(spare) == leases)
-        only.kill()
+        only.pause()
         assert waiting.result().status != 200
-        only.start()
+        only.resume()
         until("it is back", lambda: spare.request("PUT /v1/kv/q/x", "").status == 200)
         spare.do("DELETE /v1/kv/q/x")
         time.sleep(1)
