@@ -22,7 +22,7 @@
 //! A node is *wanted* if it is in service, has the role that the keyspace needs and, during a move, is one of the move's targets. So a member is replaced before it leaves, and
 //! the chain has at most one complete copy more than its wanted length. While writes wait, a node that is not wanted may join too,
 //! as far as `purpose` allows.
-//! A node is *dead* when its lease has expired and its timeout is over.
+//! A node is *dead* when its lease has expired and its timeout is over. A member that has said that it has no data is no copy, and is not responsive.
 //!
 //! **Why no write is acknowledged on too few disks.** A commit needs the disk of every member, and a member leaves only while more than the
 //! least copies are there (2, 4, 12). Otherwise the dead member stays, so writes wait, and its disk still counts: it may return with
@@ -131,7 +131,8 @@ impl Case<'_> {
     fn on_dead_member(&self) -> Option<Decision> {
         let empty = self.members().find(|node| self.is_dead(*node) && self.observed.empty.contains(node));
         let dead = empty.or_else(|| self.members().find(|node| self.is_dead(*node)))?;
-        let change = if self.len() > self.least { Change::Leave(dead) } else { Change::Vacate(empty?) };
+        let can_leave = if empty.is_some() { self.len() } else { self.copy_count() } > self.least;
+        let change = if can_leave { Change::Leave(dead) } else { Change::Vacate(empty?) };
         Some(Decision::Change(change))
     }
 
@@ -193,7 +194,7 @@ impl Case<'_> {
 
     /// Row 12.
     fn on_surplus(&self) -> Option<Decision> {
-        if self.len() <= self.least {
+        if self.copy_count() <= self.least {
             return None;
         }
         let is_long = self.len() > self.wanted_len();
@@ -227,6 +228,11 @@ impl Case<'_> {
 
     fn len(&self) -> usize {
         self.chain.configuration.members().len()
+    }
+
+    /// A member that has lost its data is no copy, even before it counts as dead.
+    fn copy_count(&self) -> usize {
+        self.members().filter(|node| !self.observed.empty.contains(node)).count()
     }
 
     fn wanted_len(&self) -> usize {

@@ -230,7 +230,7 @@ impl ChainMonitor {
         is_news
     }
 
-    /// The input of `decide` at `now`. `bound` gives each node's timeout. A node is responsive if it renewed within `lately`.
+    /// The input of `decide` at `now`. `bound` gives each node's timeout. A node is responsive if it renewed within `lately`, and has its data.
     pub fn observed(
         &self,
         bound: impl Fn(NodeId) -> Duration,
@@ -239,7 +239,8 @@ impl ChainMonitor {
         suspected: &BTreeSet<NodeId>,
     ) -> Observed {
         let may_serve = self.replicas.keys().copied().filter(|node| self.may_hold_lease(*node, bound(*node), now));
-        let is_there = |replica: &ReplicaStatus| replica.asked.is_some_and(|asked| now <= asked + lately);
+        let is_there =
+            |replica: &ReplicaStatus| !replica.is_empty && replica.asked.is_some_and(|asked| now <= asked + lately);
         Observed {
             may_serve: may_serve.collect(),
             there: self.replicas.iter().filter(|(_, replica)| is_there(replica)).map(|(node, _)| *node).collect(),
