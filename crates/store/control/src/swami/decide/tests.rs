@@ -149,7 +149,12 @@ fn a_chain_with_its_least_copies_replaces_a_dead_member_before_it_removes_it() {
             emptied(&[2, 3]),
             change(Change::Join, 4),
         ),
-        ("12: an empty one is no copy", keeping(state(&[1, 2, 3], None, 2, &[1])), emptied(&[1, 2, 3]), None),
+        (
+            "12: an empty one is no copy",
+            keeping(state(&[1, 2, 3, 4], None, 3, &[1])),
+            Observed { empty: [NodeId(2), NodeId(3)].into(), ..observed(&[1, 2, 3, 4]) },
+            None,
+        ),
         ("2: the empty one first", keeping(state(&[1, 2, 3], None, 3, &[])), emptied(&[3]), change(Change::Leave, 2)),
         ("3", two(None), emptied(&[1]), change(Change::Vacate, 2)),
         ("5: for a spare", two(None), observed(&[1]), change(Change::Lead, 2)),
