@@ -46,7 +46,7 @@ fn a_late_change_of_an_earlier_swami_does_no_harm() {
 #[test]
 #[cfg(feature = "proofs")]
 fn a_slow_member_is_waited_for_while_its_lease_lives() {
-    holds(swami::slow_member, (1, 1), expect!["holds: 3735482 states, 26005922 transitions, depth 34"]);
+    holds(swami::slow_member, (1, 1), expect!["holds: 268286 states, 1589976 transitions, depth 26"]);
 }
 
 #[test]
