@@ -3,7 +3,7 @@
 //! The node that has the client's connection takes the steps, since only it can tell a client that is gone from a link that is cut. These three
 //! may be sent again: the writes have operation ids, and the wait changes nothing. So the wait outlasts its route and its member.
 //!
-//! A client may repeat its request at another node, and hold the lock there. So a place is left before the client has its answer, or not at all.
+//! A client may repeat its request at another node, and hold the lock there. So after an error, the place is left before the client hears of it.
 //! As in etcd, it stays until its lease ends if the client disconnects before the place is known, if no member answers, or if this node crashes.
 
 use std::time::Duration;
