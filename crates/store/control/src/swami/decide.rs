@@ -22,7 +22,7 @@
 //! A node is *wanted* if it is in service, has the role that the keyspace needs and, during a move, is one of the move's targets. So a member is replaced before it leaves, and
 //! the chain has at most one complete copy more than its wanted length. While writes wait, a node that is not wanted may join too,
 //! as far as `purpose` allows.
-//! A node is *dead* when its lease has expired and its timeout is over. A member that has said that it has no data is no copy, and is not responsive.
+//! A node is *dead* when its lease has expired and its timeout is over. A member whose last word to this swami is that it has no data is no copy, and is not responsive.
 //!
 //! **Why no write is acknowledged on too few disks.** A commit needs the disk of every member, and a member leaves only while more than the
 //! least copies are there (2, 4, 12). Otherwise the dead member stays, so writes wait, and its disk still counts: it may return with

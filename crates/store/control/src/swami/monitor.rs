@@ -52,7 +52,7 @@ struct ReplicaStatus {
     since: Option<Instant>,
     /// Until when a lease may be valid whose term was longer than the usual one.
     long_lease_ends: Option<Instant>,
-    /// Whether the node has said, under the current configuration, that it has lost its data.
+    /// Whether the node has said that it has lost its data, and has got no lease since.
     is_empty: bool,
     /// When the node last asked for a lease, as a member or the joiner.
     asked: Option<Instant>,
@@ -90,8 +90,11 @@ impl ChainMonitor {
     /// Adopts the chain's current state. For each new node, `known` returns the start of its timeout and the time of its last renewal.
     pub fn learn(&mut self, chain: &Chain, known: impl Fn(NodeId) -> (Option<Instant>, Option<Instant>)) {
         if self.prefix_len != chain.configuration.prefix_len() {
-            self.replicas.values_mut().for_each(|replica| replica.is_empty = false);
             self.invited_since = None;
+        }
+        // In several changes, an empty member may have left and joined again.
+        if self.prefix_len + 1 < chain.configuration.prefix_len() {
+            self.replicas.values_mut().for_each(|replica| replica.is_empty = false);
         }
         self.prefix_len = chain.configuration.prefix_len();
         let replicas: BTreeSet<_> = chain.configuration.replicas().collect();
@@ -151,6 +154,7 @@ impl ChainMonitor {
     pub fn grant(&mut self, node: NodeId, long_lease_ends: Option<Instant>, now: Instant) {
         if let Some(replica) = self.replicas.get_mut(&node) {
             (replica.since, replica.asked) = (Some(now), Some(now));
+            replica.is_empty = false; // its disk may be back
             replica.long_lease_ends = replica.long_lease_ends.max(long_lease_ends);
         }
     }
@@ -279,6 +283,29 @@ mod tests {
         };
         assert_eq!(retired_after(&[2, 3, 3]), Some(NodeId(3)));
         assert_eq!(retired_after(&[3, 2, 3]), None);
+    }
+
+    #[test]
+    fn a_member_is_empty_until_it_gets_a_lease_or_may_have_joined_again() {
+        let is_empty_after = |changes: u64, is_granted: bool| {
+            let chain = |prefix_len| Chain {
+                revision: prefix_len,
+                wanted_len: 2,
+                configuration: Configuration::new(prefix_len, [1, 2].map(NodeId).into()),
+                changes: [].into(),
+            };
+            let mut monitor = ChainMonitor::default();
+            monitor.learn(&chain(1), |_| (None, None));
+            monitor.on_empty(NodeId(2), 1);
+            monitor.learn(&chain(1 + changes), |_| (None, None));
+            if is_granted {
+                monitor.grant(NodeId(2), None, Instant(0));
+            }
+            !monitor.observed(|_| Duration::ZERO, Duration::ZERO, Instant(0), &BTreeSet::new()).empty.is_empty()
+        };
+        assert!(is_empty_after(1, false));
+        assert!(!is_empty_after(0, true));
+        assert!(!is_empty_after(3, false));
     }
 
     #[test]
