@@ -5,6 +5,7 @@
 //!
 //! A client may repeat its request at another node, and hold the lock there. So after an error, the place is left before the client hears of it.
 //! As in etcd, it stays until its lease ends if the client disconnects before the place is known, if no member answers, or if this node crashes.
+//! Also as in etcd, the place of a client that disconnects is deleted even if that client has meanwhile asked another node with the same lease.
 
 use std::time::Duration;
 

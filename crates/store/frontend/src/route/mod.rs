@@ -143,6 +143,10 @@ impl Steps for Router {
     }
 
     fn take<'a>(&'a self, call: &'a Call, step: &'a Request) -> Pending<'a, Reply, Declined> {
-        Box::pin(async move { Ok(self.local.stop.ends_wait(self.answer(call, step)).await??) })
+        Box::pin(async move {
+            let answering = self.answer(call, step);
+            let waits = matches!(step, Request::Turn(_));
+            Ok(if waits { self.local.stop.ends_wait(answering).await? } else { answering.await }?)
+        })
     }
 }
