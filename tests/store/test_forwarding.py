@@ -158,6 +158,24 @@ def test_a_wait_that_reaches_no_member_keeps_its_place_for_the_client_that_asks_
         assert queue(spare) == leases
 
 
+@pytest.mark.parametrize("route, body", [("/v3/lock/lock", {"name": b64("q")}), ("/v1/locks/q", {"duration_ms": 600_000})], ids=["etcd", "own"])
+def test_a_failed_wait_leaves_no_place_under_a_lease_that_its_client_does_not_know(binary, folder, route, body):
+    *all_members, spare = cluster = start(binary, folder)
+    holder = int(spare.call("lease/grant", TTL=600)["ID"])
+    spare.call("lock/lock", name=b64("q"), lease=holder)
+    with ThreadPoolExecutor() as pool, contextlib.ExitStack() as stack:
+        stack.callback(cluster.kill)
+        waiting = pool.submit(spare.request, f"POST {route}", body)
+        until("it waits", lambda: len(queue(spare)) == 2)
+        for member in all_members:
+            member.kill()
+        assert waiting.result().status != 200
+        for member in all_members:
+            member.start()
+        until("they are back", lambda: spare.request("PUT /v1/kv/x", "").status == 200)
+        until("only the holder is left", lambda: queue(spare) == [holder], 15)
+
+
 def test_a_watch_goes_on_at_a_node_that_has_left_the_chain(binary, folder):
     node = start(binary, folder)[2]
     lease = node.call("lease/grant", TTL=60)["ID"]

@@ -95,7 +95,12 @@ pub(super) async fn take(services: &Services, name: Bytes, body: Body) -> Result
             }
             return held_by_others(services, &name).await;
         }
-        Err(refused) => return Err(refused),
+        Err(refused) => {
+            if named.is_none() {
+                services.frontend().gate.abandon(lease, duration_ms);
+            }
+            return Err(refused);
+        }
     };
     if wish.when_cut_off == WhenCutOff::Block {
         grant(services, lease, FOR_EVER_MS).await?; // only now that the client holds the lock, not while it waited

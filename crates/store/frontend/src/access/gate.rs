@@ -1,6 +1,7 @@
 //! The check of one request. The refusals come in etcd's order: an invalid token, no user, an unknown user, a missing permission.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_control::auth::{Resource, Verb};
@@ -10,6 +11,7 @@ use quorate_model::Wire as _;
 use quorate_node::keyspace::LeaseTime;
 use quorate_runtime::clock;
 use ring::digest;
+use tokio::time::{sleep, timeout};
 
 use super::demand::demand_of;
 use crate::auth::{Action, Auth, Event, Need, describe_need, needs};
@@ -23,6 +25,8 @@ use crate::tenants::Tenants;
 pub const TERM_MS_MIN: i64 = 200;
 /// The term of a lease that the node grants because the client named none. The same as etcd's.
 const LEASE_TERM_MS: i64 = 60_000;
+/// The pause between two attempts to end a lease that no client knows.
+const ABANDON_PAUSE: Duration = Duration::from_secs(1);
 /// How many keys are checked against a user's permissions before other tasks get a turn.
 const AUTHORIZED_AT_ONCE: usize = 8_192;
 /// The first byte of the operation ids of users. No header can contain it, and the ids of nodes begin with 0.
@@ -81,14 +85,20 @@ impl Gate {
     pub fn answer<'a>(&'a self, call: &'a Call, mut request: Request) -> Pending<'a, Reply> {
         Box::pin(async move {
             let call = &Call { caller: self.admit_ahead(call, &request).await?, ..call.clone() };
+            let mut granted = None;
             if let Request::Lock(LockRequest { lease, .. }) | Request::Campaign { lease, .. } = &mut request
                 && *lease == LeaseId(0)
             {
                 let grant = Request::GrantLease { id: LeaseId(0), term_ms: LEASE_TERM_MS, prolongs: false };
                 (_, *lease, _) = self.ask::<Granted>(call, grant).await?;
+                granted = Some(*lease);
             }
             let checked = self.authorize(call, Action::Request(&request)).await?;
-            let reply = self.router.answer(&checked, &request).await?;
+            let answered = self.router.answer(&checked, &request).await;
+            if let (Some(lease), Err(_)) = (granted, &answered) {
+                self.abandon(lease, LEASE_TERM_MS);
+            }
+            let reply = answered?;
             if let Reply::TimeToLive(_, _, keys) = &reply {
                 // The lease may have got more keys since the check.
                 for piece in keys.chunks(AUTHORIZED_AT_ONCE) {
@@ -103,6 +113,17 @@ impl Gate {
     /// The same, with the type of reply that the request has.
     pub async fn ask<T: Fits<Reply>>(&self, call: &Call, request: Request) -> Result<T, Error> {
         typed(self.answer(call, request).await?)
+    }
+
+    /// Ends a lease that no client knows, as soon as a member answers. Otherwise its place in a queue would block others for `term_ms`.
+    pub fn abandon(&self, lease: LeaseId, term_ms: i64) {
+        let router = Arc::clone(&self.router);
+        tokio::spawn(timeout(Duration::from_millis(term_ms.unsigned_abs()), async move {
+            let (call, revoke) = (Call::of_node(), Request::RevokeLease(lease));
+            while matches!(router.answer(&call, &revoke).await, Err(Error::NoLeader | Error::TimedOut)) {
+                sleep(ABANDON_PAUSE).await;
+            }
+        }));
     }
 
     /// Renews a lease. Returns the store's revision, and the lease's term in milliseconds; `None` if it does not exist.
