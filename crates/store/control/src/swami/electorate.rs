@@ -3,16 +3,16 @@
 //! | the log has | and | decision |
 //! |-------------|-----|----------|
 //! | a member that is not in service | another node is in service and reachable | that node replaces the member |
-//! | a member that is not in service | no node can replace it, and other members stay | drop the member if it is being removed |
+//! | a member that is not in service | no node can replace it, and other members stay | drop the member if it is being removed, or if it is drained and three stay |
 //! | fewer than three, or than five members | enough nodes are in service, and the new ones are reachable | grow to three, or five; but not to five if only three survive the loss of any zone |
 //! | two members more in one zone than in another one with a free node | all are reachable, and the cluster rebalances | that node replaces one of them |
 //! | half of its members in one zone, and no such node | as above, and they are in three zones | shrink to three |
 //! | any members | no majority of the next members is reachable | none: the log could not decide any more |
 //! | anything else | | none |
 //!
-//! Newcomers are from the zones with the fewest members. A node without the role `store` counts as one that is drained.
+//! Newcomers are from the zones with the fewest members. A member without the role `store` goes on running, so it stays until it is replaced.
 //!
-//! A member that is down but in service stays: it has promised and voted, and may come back. If one of five members is removed, four
+//! A member that is down but in service stays: it has promised and voted, and may come back. If one of five members is removed or drained, four
 //! remain, which tolerate as many failures as three.
 
 use alloc::vec::Vec;
@@ -40,16 +40,19 @@ impl State {
         if next == members && self.rebalances() && members.iter().all(|node| reached(*node)) {
             return self.spread_better(members, &others);
         }
-        // A draining member stays until it can be replaced. A member that is being removed goes in any case.
-        let is_drained = |node: NodeId| match wanted(node) {
-            Some(Wanted::InService) => !self.purpose(node).roles.has(Roles::STORE),
-            wanted => wanted == Some(Wanted::Draining),
-        };
-        let drains = members.iter().copied().filter(|node| is_drained(*node));
-        let lacking = len.saturating_sub(next.len());
-        next.extend(drains.take(lacking));
+        for &node in members {
+            let stays_up_to = match wanted(node) {
+                Some(Wanted::InService) if !self.purpose(node).roles.has(Roles::STORE) => len,
+                Some(Wanted::Draining) => len.min(3),
+                _ => 0,
+            };
+            if next.len() < stays_up_to {
+                next.push(node);
+            }
+        }
+        let is_same = next.len() == members.len() && next.iter().all(|node| members.contains(node));
         let there = next.iter().filter(|node| reached(**node)).count();
-        (there > next.len() / 2 && next != members).then_some(next)
+        (there > next.len() / 2 && !is_same).then_some(next)
     }
 
     /// The size to which `staying` can grow with `others`: the largest that survives the loss of any zone, or else the largest.
@@ -110,6 +113,9 @@ mod tests {
             (&[InService, Leaving, InService, InService], &[1, 2, 3], &all, Some(vec![1, 3, 4])),
             (&[InService, Draining, InService, InService], &[1, 2, 3], &all, Some(vec![1, 3, 4])),
             (&[InService, Draining, InService, InService], &[1, 3, 2], &[1, 2, 3], None),
+            (&[InService, Draining, InService], &[1, 2, 3], &all, None),
+            (&[InService, Draining, InService, InService, InService], &all, &all, Some(vec![1, 3, 4, 5])),
+            (&[Draining, Draining, Draining, InService, InService], &all, &all, Some(vec![4, 5, 1])),
             (&[InService, Leaving, InService], &[1, 2, 3], &all, Some(vec![1, 3])),
             (&[InService, Leaving, InService], &[1, 2, 3], &[1, 2], None),
             (&[InService; 3], &[1], &all, Some(vec![1, 2, 3])),
