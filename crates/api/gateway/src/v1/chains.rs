@@ -26,6 +26,9 @@ pub struct ChainList {
     pub revision: u64,
     /// The members of the `_system` log, which decides on the members of all chains.
     pub system: Vec<u32>,
+    /// Whether the node that answered is one of them, and cannot vote because it has lost its data. Earlier releases do not say.
+    #[serde(default)]
+    pub has_lost_vote: bool,
     /// All nodes that are registered.
     pub nodes: Vec<RegisteredRow>,
     /// All chains.
@@ -252,6 +255,7 @@ impl ChainList {
             asked: asked.0,
             revision: cluster.state.revision,
             system: cluster.system.iter().map(|node| node.0).collect(),
+            has_lost_vote: cluster.has_lost_vote,
             nodes: nodes.collect(),
             chains: chains.collect(),
             voters: cluster.state.voters.as_ref().map(|voters| VotersRow {

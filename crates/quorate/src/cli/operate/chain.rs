@@ -303,11 +303,13 @@ fn is_of_outsider(list: &ChainList) -> bool {
 }
 
 /// A warning, if the cluster is founded and too few members of the `_system` log answer to decide anything.
-fn no_majority(chains @ Chains { system, system_answered, has_majority, .. }: &Chains) -> Option<String> {
+fn no_majority(chains @ Chains { system, system_answered, system_lost, has_majority, .. }: &Chains) -> Option<String> {
     (chains.is_founded() && !has_majority).then(|| {
+        let lost = |node| format!("Node {node} has lost its data, and has no vote until all others have answered it. ");
+        let lost = system_lost.iter().map(lost).collect::<Vec<_>>().concat();
         format!(
             "Only {} of the {} nodes that decide on members answer with their data, and nothing is decided without a majority. \
-             Start the others. If they run, check the network between the nodes, and ask one of the others. Only if their \
+             {lost}Start the others. If they run, check the network between the nodes, and ask one of the others. Only if their \
              folders are lost, `quorate recover` begins a new cluster with the data of one node.",
             system_answered.len(),
             system.len()

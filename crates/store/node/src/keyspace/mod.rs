@@ -163,6 +163,8 @@ pub struct Cluster {
     pub state: swami::State,
     /// The members of the `_system` log, which decides on them.
     pub system: Vec<NodeId>,
+    /// Whether this node is one of them, has lost its disk, and cannot vote until all others have said what it had promised.
+    pub has_lost_vote: bool,
     /// The node whose swami decides, as far as this node knows.
     pub swami: Option<NodeId>,
     /// The state of this node's member of the default chain; `None` if the default keyspace is of the kind `consensus`.

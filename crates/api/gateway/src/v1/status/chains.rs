@@ -17,6 +17,9 @@ pub struct Chains {
     pub system: Vec<u32>,
     /// Those of them that have answered with their data.
     pub system_answered: BTreeSet<u32>,
+    /// Those of them that have lost their data, and vote again when all others have answered them. Earlier releases do not say.
+    #[serde(default)]
+    pub system_lost: BTreeSet<u32>,
     /// Whether a majority of them is there, so that something can be decided.
     pub has_majority: bool,
     /// What can fail; `None` if the node that was asked cannot tell. Earlier releases do not say.
@@ -96,6 +99,8 @@ pub struct MemberReport {
 pub struct OwnRows {
     /// How many changes of the cluster it knows; 0 if it has lost its data.
     revision: u64,
+    #[serde(default)]
+    has_lost_vote: bool,
     /// By keyspace, where its loop runs.
     rows: BTreeMap<u32, OwnRow>,
 }
@@ -104,14 +109,15 @@ impl From<&ChainList> for OwnRows {
     fn from(list: &ChainList) -> Self {
         let absent = OwnRow::absent();
         let running = list.chains.iter().filter(|chain| chain.own != absent);
-        Self { revision: list.revision, rows: running.map(|chain| (chain.keyspace, chain.own.clone())).collect() }
+        let rows = running.map(|chain| (chain.keyspace, chain.own.clone())).collect();
+        Self { revision: list.revision, has_lost_vote: list.has_lost_vote, rows }
     }
 }
 
 impl OwnRows {
-    /// Whether the node knows any chain.
+    /// Whether the node knows any chain, and has its vote. A node that has lost its disk learns of the chains first.
     pub(super) fn has_data(&self) -> bool {
-        self.revision > 0
+        self.revision > 0 && !self.has_lost_vote
     }
 }
 
@@ -123,6 +129,7 @@ impl Chains {
         Self {
             system: list.system.clone(),
             system_answered: BTreeSet::new(),
+            system_lost: BTreeSet::new(),
             has_majority: false,
             can_lose: None,
             chains,
@@ -133,15 +140,17 @@ impl Chains {
 
     /// Adds what `node` says about itself.
     pub fn hear(&mut self, node: u32, own: &OwnRows) {
-        if !own.has_data() {
-            return;
-        }
         if self.system.contains(&node) {
-            self.system_answered.insert(node);
+            self.system_answered.extend(own.has_data().then_some(node));
+            self.system_lost.extend(own.has_lost_vote.then_some(node));
         }
         for chain in &mut self.chains {
             if let Some(member) = chain.members.iter_mut().find(|member| member.node == node) {
-                member.own = Some(own.rows.get(&chain.keyspace).cloned().unwrap_or_else(OwnRow::absent));
+                let row = own.rows.get(&chain.keyspace).cloned().unwrap_or_else(OwnRow::absent);
+                // A node can copy a chain again before it has its vote back.
+                if own.has_data() || row.serving {
+                    member.own = Some(row);
+                }
             }
         }
     }
@@ -243,7 +252,7 @@ mod tests {
         let mut chains = Chains::of(&serde_json::from_value(list).expect("a list"));
         for &(node, committed) in committed {
             let rows = BTreeMap::from([(0, OwnRow { committed, ..OwnRow::default() })]);
-            chains.hear(node, &OwnRows { revision: 5, rows });
+            chains.hear(node, &OwnRows { revision: 5, has_lost_vote: false, rows });
         }
         chains.judge(&presumed.iter().copied().collect());
         chains

@@ -404,6 +404,7 @@ impl SystemAdapter {
         Some(Cluster {
             state: newer(&self.published(), log).clone(),
             system: log.members().nodes().to_vec(),
+            has_lost_vote: !log.remembers() && log.members().nodes().contains(&self.me),
             swami: Some(leader).filter(|leader| leader.0 > 0),
             own,
             is_spare: false,
