@@ -4,7 +4,7 @@ import json
 import shutil
 
 import pytest
-from rig import Cluster, Network, RefusedError, until
+from rig import Cluster, Network, RefusedError, attempt, until
 
 
 def membership(asked, node):
@@ -146,6 +146,42 @@ def test_the_command_and_an_event_say_when_a_drain_is_done(binary, folder):
     assert " drained " in second.quorate("node", "list")
     [event] = until("it is an event", lambda: second.events("node.drained"))
     assert event["node"] == first.number
+
+
+def test_a_drain_of_one_of_five_voters_ends(binary, folder):
+    first, *_ = cluster = Cluster(binary, folder, 5).up()
+    first.insist("chain", "resize", 3)
+    assert first.quorate("node", "drain", 2, "--wait") == "node 2 is drained, and can be stopped"
+    assert voters(first) == [1, 3, 4, 5]
+    first.quorate("node", "undrain", 2)
+    until("it votes again", lambda: len(voters(first)) == len(cluster))
+
+
+def test_the_status_says_that_nothing_is_decided_while_one_node_is_down_and_another_has_lost_its_folder(cluster):
+    first, second, last = settled(cluster)
+    last.kill()
+    until("it has left", lambda: members(first) == [1, 2])
+    second.kill()
+    shutil.rmtree(second.data)
+    second.start()
+    until("it has heard of the chains", lambda: second.do("GET /v1/chains").json()["revision"], despite=(OSError, RefusedError))
+    until("the status says so", lambda: "Node 2 has lost its data" in first.attempt("status").stdout)
+    status = first.do("GET /v1/status?max_age=0").json()
+    assert (status["system_answered"], status["system_lost"], status["chains"][0]["condition"]) == ([1], [2], "waiting")
+    last.start()
+    until("all is well", lambda: "can lose any one node" in first.attempt("status").stdout, 30)
+
+
+def test_a_removed_node_misleads_nobody_about_the_others(binary, folder):
+    first, second, _, last = settled(Cluster(binary, folder, 4))
+    first.quorate("chain", "resize", 3)
+    first.quorate("node", "remove", last.number)
+    until("it knows", lambda: "hears of no change" in last.quorate("node", "list"))
+    until("it has no vote", lambda: voters(first) == [1, 2, 3])
+    first.quorate("node", "drain", second.number)
+    both = f"{last.address},{first.address}"
+    until("the list is the newest", lambda: " draining " in attempt(binary, "--endpoints", both, "node", "list").stdout)
+    assert last.do("GET /v1/status?max_age=0").json()["can_lose"] is None
 
 
 @pytest.mark.root

@@ -35,6 +35,13 @@ struct RawEndpoints {
     credentials: CredentialArgs,
 }
 
+impl Endpoints {
+    /// The same credentials for one node.
+    pub fn only(&self, address: &str) -> Self {
+        Self { addresses: vec![address.to_owned()], ..self.clone() }
+    }
+}
+
 impl Deref for Endpoints {
     type Target = [String];
 

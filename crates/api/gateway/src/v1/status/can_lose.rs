@@ -62,8 +62,10 @@ impl Presence {
 
 impl CanLose {
     /// `known` may be outdated, as at a node that has just returned. So this asks the `_system` log, unless the answer is
-    /// "nothing": the log may have no majority then. `None` if the log does not answer, or if the answer depends on a node that may be down.
+    /// "nothing": the log may have no majority then. `None` if the log does not answer, if the answer depends on a node that may be down,
+    /// or if this node is not registered, since no other answers it then.
     pub(super) async fn now(services: &Services, known: &Cluster, up: &Presence, age_max: Duration) -> Option<Self> {
+        known.state.nodes.get(&services.frontend().cluster.me())?;
         if Self::of(known, &up.possible)?.is_nothing() {
             return Self::of(known, &up.certain);
         }

@@ -72,7 +72,7 @@ Keep a ticket like the password of root: a node can read and change everything."
   quorate node list                   until it is called drained
   quorate node drain 3 --wait         ends when it is drained
 
-A node is drained when it holds no keyspace, and has no vote in the `_system` log. Each of these needs another node to take it.")]
+A node is drained when it holds no keyspace, and has no vote in the `_system` log. Other nodes have to take its keyspaces, and its vote unless three others vote.")]
     Drain {
         #[command(flatten)]
         node: NodeNumber,
@@ -117,7 +117,7 @@ pub struct NodeNumber {
 pub async fn node(remote: &Remote, command: NodeCommand) -> anyhow::Result<()> {
     match command {
         NodeCommand::List => {
-            let list: NodeList = remote.http_get(NODES_PATH).await?;
+            let (_, list) = informed(remote).await?;
             remote.output.print(&list, || list_lines(&list))
         }
         NodeCommand::Show(which) => show(remote, node_number(&which.node)?).await,
@@ -149,6 +149,8 @@ async fn drain_and_wait(remote: &Remote, node: u32) -> anyhow::Result<()> {
     let answer: Value = remote.http(Method::POST, &format!("{NODES_PATH}/{node}/drain"), None::<&()>).await?;
     aside(&format!("waiting until other nodes have taken the places of node {node}; if there are too few, add one"));
     loop {
+        let (remote, list) = informed(remote).await?;
+        ensure!(!is_of_removed(&list), outdated(list.asked));
         // The node that answers may not know of the drain yet.
         let is_known = Some(remote.http_get::<ChainList>(CHAINS_PATH).await?.revision) >= answer["revision"].as_u64();
         let list: NodeList = remote.http_get(NODES_PATH).await?;
@@ -158,6 +160,28 @@ async fn drain_and_wait(remote: &Remote, node: u32) -> anyhow::Result<()> {
             _ => tokio::time::sleep(DRAIN_POLL_INTERVAL).await,
         }
     }
+}
+
+/// The endpoints to ask about nodes, and their list. A removed node hears of no change, so it is asked only if no other answers.
+async fn informed(remote: &Remote) -> anyhow::Result<(Remote, NodeList)> {
+    let first: NodeList = remote.http_get(NODES_PATH).await?;
+    if is_of_removed(&first) {
+        for address in remote.endpoints.iter() {
+            let other = Remote { endpoints: remote.endpoints.only(address), ..remote.clone() };
+            if let Some(list) = other.http_get(NODES_PATH).await.ok().filter(|list| !is_of_removed(list)) {
+                return Ok((other, list));
+            }
+        }
+    }
+    Ok((remote.clone(), first))
+}
+
+fn is_of_removed(list: &NodeList) -> bool {
+    list.nodes.iter().any(|row| row.node == list.asked && membership(row) == "removed")
+}
+
+fn outdated(node: u32) -> String {
+    format!("node {node} was removed, and hears of no change: name another node with --endpoints")
 }
 
 /// What the node is registered for.
@@ -187,6 +211,7 @@ fn list_lines(list: &NodeList) -> Vec<Line> {
     }
     let mut lines = table.lines();
     lines.extend(list.unstarted.iter().map(|node| never_ran(*node).into()));
+    lines.extend(is_of_removed(list).then(|| outdated(list.asked).into()));
     if list.health_signs > 0 {
         lines.push(format!("node {} misses messages of other nodes, so it may be wrong about them", list.asked).into());
     }
@@ -207,7 +232,7 @@ fn never_ran(node: u32) -> String {
 }
 
 async fn show(remote: &Remote, node: u32) -> anyhow::Result<()> {
-    let list: NodeList = remote.http_get(NODES_PATH).await?;
+    let (remote, list) = informed(remote).await?;
     let row = list.nodes.iter().find(|row| row.node == node);
     ensure!(row.is_some() || !list.unstarted.contains(&node), never_ran(node));
     let row = row.with_context(|| format!("there is no node {node}: `quorate node list` shows which there are"))?;
