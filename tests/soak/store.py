@@ -13,7 +13,7 @@ import time
 from typing import Any
 
 import quorate
-from rig import Node, attempt, until
+from rig import Node, attempt, b64, until
 from rig.programs import beside
 
 from .caller import Caller, Resident
@@ -170,24 +170,30 @@ class Locks:
 
 
 class Sentinels:
-    """A client that stays at each node. It writes and reads in each kind of keyspace and renews a lease, and goes on only after a success."""
+    """A client that stays at each node. It writes and reads in each kind of keyspace, renews a lease and takes a lock, and goes on only after a success."""
 
     def __init__(self, stage: Stage, record: Record) -> None:
         self.stage, self.record = stage, record
         lease = stage.elder.do("POST /v1/leases", {"term_ms": 3_600_000}).json()["lease"]
         for node in stage.cluster:
             keys = [f"/v1/kv//{name}/sentinel-{stage.place(node)}" for name in ("chain", "jobs", "consensus", "quorum")]
-            requests = [f"{method} {key}" for key in keys for method in ("PUT", "GET")] + [f"POST /v1/leases/{lease}/renew"]
+            lock = f"/jobs/sentinel-lock-{stage.place(node)}"
+            requests: list[tuple[str, Any]] = [step for key in keys for step in ((f"PUT {key}", b"here"), (f"GET {key}", None))]
+            requests += [
+                (f"POST /v1/leases/{lease}/renew", None),
+                ("POST /v3/lock/lock", {"name": b64(lock), "lease": str(int(lease, 16))}),
+                ("POST /v3/lock/unlock", {"key": b64(f"{lock}/{int(lease, 16):x}")}),
+            ]
             record.repeat(functools.partial(self.call, Resident(stage, APP, node, SENTINEL_TIMEOUT_S), collections.deque(requests)), 0.05)
 
     def name(self, node: Node) -> str:
         return f"the sentinel at {node.host}"
 
-    def call(self, caller: Caller, requests: collections.deque[str]) -> None:
+    def call(self, caller: Caller, requests: collections.deque[tuple[str, Any]]) -> None:
         if caller.node not in self.stage.nodes:
             return
         sent = time.time()
-        done = caller.ask(requests[0], b"here" if requests[0].startswith("PUT") else None).status == 200
+        done = caller.ask(*requests[0]).status == 200
         self.record.call(self.name(caller.node), sent, done=done)
         if done:
             requests.rotate(-1)
