@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import time
 
 import pytest
 from rig import Cluster, Network, RefusedError, attempt, until
@@ -155,6 +156,22 @@ def test_a_drain_of_one_of_five_voters_ends(binary, folder):
     assert voters(first) == [1, 3, 4, 5]
     first.quorate("node", "undrain", 2)
     until("it votes again", lambda: len(voters(first)) == len(cluster))
+
+
+def test_a_drain_leaves_a_majority_while_two_of_five_voters_have_lost_their_folders(binary, folder):
+    first, _, _, *wiped = settled(Cluster(binary, folder, 5))
+    for node in wiped:
+        node.kill()
+    for node in wiped:
+        shutil.rmtree(node.data)
+        node.start()
+    until("they gossip, and have no vote", lambda: first.do("GET /v1/status?max_age=0").json()["system_lost"] == [4, 5], 30)
+    first.insist("node", "drain", 2)
+    time.sleep(3)
+    assert voters(first) == [1, 2, 3, 4, 5]
+    first.quorate("node", "undrain", 2)
+    first.quorate("node", "remove", 5)
+    until("the other has its vote back", lambda: first.do("GET /v1/status?max_age=0").json()["system_answered"] == [1, 2, 3, 4], 30)
 
 
 def test_the_status_says_that_nothing_is_decided_while_one_node_is_down_and_another_has_lost_its_folder(cluster):

@@ -3,7 +3,7 @@
 //! | the log has | and | decision |
 //! |-------------|-----|----------|
 //! | a member that is not in service | another node is in service and reachable | that node replaces the member |
-//! | a member that is not in service | no node can replace it, and other members stay | drop the member if it is being removed, or if it is drained and three stay |
+//! | a member that is not in service | no node can replace it, and other members stay | drop the member if it is being removed, or if it is drained, three stay, and all that stay are reachable |
 //! | fewer than three, or than five members | enough nodes are in service, and the new ones are reachable | grow to three, or five; but not to five if only three survive the loss of any zone |
 //! | two members more in one zone than in another one with a free node | all are reachable, and the cluster rebalances | that node replaces one of them |
 //! | half of its members in one zone, and no such node | as above, and they are in three zones | shrink to three |
@@ -26,7 +26,7 @@ use super::system::{State, Wanted};
 const SAFE_LENS: [usize; 2] = [5, 3];
 
 impl State {
-    /// The members that the log should have, or `None` if `members` should stay. `reached` says whether a node is reachable.
+    /// The members that the log should have, or `None` if `members` should stay. `reached` says whether a node is reachable, and can vote.
     #[must_use]
     pub fn electorate(&self, members: &[NodeId], reached: impl Fn(NodeId) -> bool) -> Option<Vec<NodeId>> {
         let wanted = |node: NodeId| self.nodes.get(&node).map(|node| node.wanted);
@@ -40,16 +40,14 @@ impl State {
         if next == members && self.rebalances() && members.iter().all(|node| reached(*node)) {
             return self.spread_better(members, &others);
         }
-        for &node in members {
-            let stays_up_to = match wanted(node) {
-                Some(Wanted::InService) if !self.purpose(node).roles.has(Roles::STORE) => len,
-                Some(Wanted::Draining) => len.min(3),
-                _ => 0,
-            };
-            if next.len() < stays_up_to {
-                next.push(node);
-            }
-        }
+        let is_without_role = |node: &NodeId| wanted(*node) == Some(Wanted::InService) && !serves(node);
+        let lacking = len.saturating_sub(next.len());
+        next.extend(members.iter().copied().filter(is_without_role).take(lacking));
+        let mut draining: Vec<_> = members.iter().copied().filter(|it| wanted(*it) == Some(Wanted::Draining)).collect();
+        draining.sort_by_key(|node| !reached(*node));
+        let needed_len = if next.iter().all(|node| reached(*node)) { len.min(3) } else { len };
+        let lacking = needed_len.saturating_sub(next.len());
+        next.extend(draining.into_iter().take(lacking));
         let is_same = next.len() == members.len() && next.iter().all(|node| members.contains(node));
         let there = next.iter().filter(|node| reached(**node)).count();
         (there > next.len() / 2 && !is_same).then_some(next)
@@ -115,7 +113,8 @@ mod tests {
             (&[InService, Draining, InService, InService], &[1, 3, 2], &[1, 2, 3], None),
             (&[InService, Draining, InService], &[1, 2, 3], &all, None),
             (&[InService, Draining, InService, InService, InService], &all, &all, Some(vec![1, 3, 4, 5])),
-            (&[Draining, Draining, Draining, InService, InService], &all, &all, Some(vec![4, 5, 1])),
+            (&[Draining, Draining, Draining, InService, InService], &all, &[2, 3, 4, 5], Some(vec![4, 5, 2])),
+            (&[InService, Draining, InService, InService, InService], &all, &[1, 2, 3, 4], None),
             (&[InService, Leaving, InService], &[1, 2, 3], &all, Some(vec![1, 3])),
             (&[InService, Leaving, InService], &[1, 2, 3], &[1, 2], None),
             (&[InService; 3], &[1], &all, Some(vec![1, 2, 3])),

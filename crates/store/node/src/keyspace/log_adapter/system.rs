@@ -331,7 +331,9 @@ impl SystemAdapter {
     fn replace_member(&mut self, cx: &mut AdapterContext<'_, Role>) {
         let may_ask = self.own_token.is_none() && cx.now >= self.own_request_due;
         let Some(log) = log_of(self.me, cx).filter(|log| log.status().leads && may_ask) else { return };
-        let is_reachable = |node| node == self.me || self.reachable.contains(&node);
+        // A member that has lost its disk gossips, but has no vote yet.
+        let can_vote = |node| !log.members().nodes().contains(&node) || log.is_confirmed_by(node);
+        let is_reachable = |node| node == self.me || (self.reachable.contains(&node) && can_vote(node));
         if let Some(nodes) = log.machine().state().electorate(log.members().nodes(), is_reachable) {
             let notice = narrator::of_voters(log.members().nodes(), &nodes);
             let next = NextMembers { nodes, instead_of: Some(log.members().since()) };
