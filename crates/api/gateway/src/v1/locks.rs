@@ -97,7 +97,7 @@ pub(super) async fn take(services: &Services, name: Bytes, body: Body) -> Result
         }
         Err(refused) => {
             if named.is_none() {
-                services.frontend().gate.abandon(lease, duration_ms);
+                services.frontend().gate.abandon(lease);
             }
             return Err(refused);
         }

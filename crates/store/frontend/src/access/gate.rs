@@ -11,7 +11,7 @@ use quorate_model::Wire as _;
 use quorate_node::keyspace::LeaseTime;
 use quorate_runtime::clock;
 use ring::digest;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::demand::demand_of;
 use crate::auth::{Action, Auth, Event, Need, describe_need, needs};
@@ -96,7 +96,7 @@ impl Gate {
             let checked = self.authorize(call, Action::Request(&request)).await?;
             let answered = self.router.answer(&checked, &request).await;
             if let (Some(lease), Err(_)) = (granted, &answered) {
-                self.abandon(lease, LEASE_TERM_MS);
+                self.abandon(lease);
             }
             let reply = answered?;
             if let Reply::TimeToLive(_, _, keys) = &reply {
@@ -115,15 +115,16 @@ impl Gate {
         typed(self.answer(call, request).await?)
     }
 
-    /// Ends a lease that no client knows, as soon as a member answers. Otherwise its place in a queue would block others for `term_ms`.
-    pub fn abandon(&self, lease: LeaseId, term_ms: i64) {
+    /// Ends a lease that no client knows, as soon as a member answers. Otherwise its place in a queue would block others for a
+    /// whole term, which begins anew after an outage. No more leases are granted while no member answers, so these tasks do not pile up.
+    pub fn abandon(&self, lease: LeaseId) {
         let router = Arc::clone(&self.router);
-        tokio::spawn(timeout(Duration::from_millis(term_ms.unsigned_abs()), async move {
+        tokio::spawn(async move {
             let (call, revoke) = (Call::of_node(), Request::RevokeLease(lease));
             while matches!(router.answer(&call, &revoke).await, Err(Error::NoLeader | Error::TimedOut)) {
                 sleep(ABANDON_PAUSE).await;
             }
-        }));
+        });
     }
 
     /// Renews a lease. Returns the store's revision, and the lease's term in milliseconds; `None` if it does not exist.
