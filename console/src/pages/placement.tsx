@@ -11,7 +11,9 @@ const SHIFTS_SHOWN_MAX = 10;
 
 export function CanLose({ cluster }: { cluster: Cluster }) {
   if (cluster.can_lose === null && cluster.chains.length > 0) {
-    return <Notice tone="warning">It is not known what the cluster can lose, so stop no node now.</Notice>;
+    return (
+      <Notice tone="warning">This node cannot tell what the cluster can lose. Ask another before you stop one.</Notice>
+    );
   }
   if (!cluster.can_lose) return null;
   const { nodes, keyspace, zones, advice } = cluster.can_lose;

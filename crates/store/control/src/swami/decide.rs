@@ -75,7 +75,7 @@ pub struct Observed {
     pub caught_up: bool,
     /// The member that was asked to retire since the chain last changed, and did.
     pub retired: Option<NodeId>,
-    /// The members that have said, under the current configuration, that they have lost their data.
+    /// The members whose last word is that they have lost their data.
     pub empty: BTreeSet<NodeId>,
     /// The nodes that are in trouble or on probation.
     pub unfit: BTreeMap<NodeId, Unfit>,

@@ -147,8 +147,9 @@ impl Chains {
         for chain in &mut self.chains {
             if let Some(member) = chain.members.iter_mut().find(|member| member.node == node) {
                 let row = own.rows.get(&chain.keyspace).cloned().unwrap_or_else(OwnRow::absent);
-                // A node can copy a chain again before it has its vote back.
-                if own.has_data() || row.serving {
+                // A node can copy a chain again before it has its vote back, and that chain may sleep.
+                let may_sleep = own.has_lost_vote && chain.keyspace > 0 && !own.rows.contains_key(&chain.keyspace);
+                if own.has_data() || row.serving || may_sleep {
                     member.own = Some(row);
                 }
             }
