@@ -90,11 +90,14 @@ class Client:
         self.lab, self.family, self.service = lab, family, (FAMILIES[family][0], port)
         self.connection = QuicConnection(configuration=QuicConfiguration(alpn_protocols=["echo"], verify_mode=ssl.CERT_NONE))
         self.connection.connect(self.service, time.monotonic())
+        self.sockets: list[socket.socket] = []
         self.move()
         self.host = self.ask()
 
     def move(self, address: str = "") -> None:
+        """To a port that no client has had: the earlier ones stay bound."""
         self.socket = self.lab.client.socket(self.family, socket.SOCK_DGRAM)
+        self.sockets.append(self.socket)
         self.socket.bind((address, 0))
         self.socket.settimeout(0.02)
 
