@@ -22,6 +22,11 @@ def said_by_status(node):
     return done.stdout + done.stderr
 
 
+def measured(node, line):
+    """The status asks the leader of the `_system` log. Metrics show the node's own copy, which may learn of a change later."""
+    until(f"the metrics have {line}", lambda: line in node.do("GET /metrics").text)
+
+
 def seconds_of_a_put(node):
     began = time.monotonic()
     node.do("PUT /v1/kv/a", "1")
@@ -46,7 +51,7 @@ def test_a_node_with_a_full_disk_is_named_and_passes_writes_on(binary, folder, k
             can_lose = until("the answer is known", lambda: status(cluster[0])["can_lose"])
             assert (can_lose["nodes"], can_lose["cause"]) == (0, "full_disk")
             assert "Node 3 has a full disk. Free some space" in said_by_status(cluster[0])
-            assert 'quorate_node_unfit{node="3",trouble="full_disk"} 1' in cluster[0].do("GET /metrics").text
+            measured(cluster[0], 'quorate_node_unfit{node="3",trouble="full_disk"} 1')
             told(cluster[0], "node 3 has a full disk", "--kind", "node.unfit")
             assert cluster[2].request("GET /readyz").status == 503
         until("it is ready again", lambda: cluster[2].request("GET /readyz").status == 200)
@@ -63,7 +68,7 @@ def test_a_cut_link_is_named_and_both_of_its_nodes_serve(binary, folder):
         node.do("PUT /v1/kv/a", "1")
     assert not [line for line in sentences(dev[1]) if "cannot reach" in line]
     assert "The link between nodes 1 and 3 is cut" in said_by_status(dev[1])
-    assert "quorate_links_detoured 1" in dev[1].do("GET /metrics").text
+    measured(dev[1], "quorate_links_detoured 1")
     told(dev[1], "between nodes 1 and 3 go through a third node", "--kind", "network.detour")
     dev[0].quorate("fault", "heal")
     told(dev[1], "between nodes 1 and 3", "--kind", "network.direct")

@@ -117,10 +117,9 @@ def test_rules_and_routes_that_another_program_removes_come_back(lab):
 
 def test_a_host_answers_no_arp_for_the_service(lab):
     [host] = EchoFleet(lab, hosts=1).hosts
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asking:
-        shell(f"ip route replace {SERVICE} dev {host.cable}")
-        asking.sendto(b"?", (SERVICE, 9))
-    until("the router has given up", lambda: "FAILED" in shell(f"ip neighbour show {SERVICE} dev {host.cable}"))
+    shell(f"ip route replace {SERVICE} dev {host.cable}")
+    with pytest.raises(OSError, match="No route to host"):  # which the router says when nobody answers its ARP requests
+        socket.create_connection((SERVICE, 9), timeout=30)
 
 
 @pytest.mark.parametrize("path", PATHS[1:])
