@@ -27,6 +27,7 @@ pub enum Level {
     #[default]
     Info,
     /// What has failed, while the process goes on.
+    #[serde(alias = "warning")]
     Warn,
     /// What needs a person.
     Error,

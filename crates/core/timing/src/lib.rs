@@ -4,5 +4,6 @@
 
 mod backoff;
 pub mod duration;
+pub mod size;
 
 pub use backoff::Backoff;

@@ -52,6 +52,20 @@ pub struct Certificate {
     pub public_key: Vec<u8>,
 }
 
+/// What to do about a file without a certificate in PEM.
+fn advice_on_form(content: &[u8]) -> &'static str {
+    const DER_SEQUENCE: u8 = 0x30;
+    if Certificate::from_der(content).is_ok() {
+        "the certificate is in DER: convert it with `openssl x509 -inform der -in FILE`"
+    } else if content.first() == Some(&DER_SEQUENCE) && !content.is_ascii() {
+        "this is no PEM. If it is a PFX or P12 file, convert it with `openssl pkcs12 -nodes -in FILE`"
+    } else if String::from_utf8_lossy(content).contains("BEGIN TRUSTED CERTIFICATE") {
+        "the certificate has OpenSSL's own marks of trust: remove them with `openssl x509 -in FILE`"
+    } else {
+        "there is no certificate: name a PEM file with BEGIN CERTIFICATE"
+    }
+}
+
 impl Certificate {
     /// Parses one certificate in DER.
     ///
@@ -95,7 +109,7 @@ impl Certificate {
             .collect::<Result<_, _>>()
             .map_err(|_| Error::Invalid("a certificate is cut off or damaged: write the whole file".into()))?;
         if all.is_empty() {
-            return Err(Error::Invalid("there is no certificate: name a PEM file with BEGIN CERTIFICATE".into()));
+            return Err(Error::Invalid(advice_on_form(pem.as_ref()).into()));
         }
         all.iter().map(|der| Self::from_der(der)).collect()
     }

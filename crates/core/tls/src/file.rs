@@ -1,26 +1,22 @@
 //! Files with certificates and keys.
 
 use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use crate::Error;
 
 /// The longest file that is read. A revocation list of this size names about 400,000 certificates.
-const FILE_BYTES_MAX: u64 = 16 << 20;
+const FILE_BYTES_MAX: usize = 16 << 20;
 
-/// Reads a file. A leading `~` is the home folder.
+/// Reads a file, as UTF-8 if it is text. A leading `~` is the home folder.
 ///
 /// # Errors
 /// When the file cannot be read, or is longer than 16 MiB.
 pub fn read(path: &Path) -> Result<Vec<u8>, Error> {
-    let mut bytes = Vec::new();
     let path = expand_home(path);
-    File::open(&path)
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .and_then(|len| if len as u64 > FILE_BYTES_MAX { Err(io::ErrorKind::FileTooLarge.into()) } else { Ok(()) })
-        .map_err(|cause| Error::File { path: std::path::absolute(&path).unwrap_or(path), cause })?;
-    Ok(bytes)
+    let read = File::open(&path).and_then(|file| quorate_text_file::read_bytes(file, FILE_BYTES_MAX));
+    read.map_err(|cause| Error::File { path: std::path::absolute(&path).unwrap_or(path), cause })
 }
 
 /// Refuses a pipe or a terminal, which a process that must not wait for ever cannot read. A missing file passes.

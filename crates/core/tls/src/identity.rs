@@ -50,6 +50,9 @@ impl Identity {
         let restated = restated_leaf(&leaf.der).into_owned();
         let mut key = CertifiedKey::from_der(vec![restated], key, &provider()).map_err(|error| {
             Error::Invalid(match error {
+                rustls::Error::InconsistentKeys(_) if leaf.is_ca && chain.last().is_some_and(|last| !last.is_ca) => {
+                    "the chain of certificates begins with a CA: put the certificate of this key first".into()
+                }
                 rustls::Error::InconsistentKeys(_) => {
                     "the key does not match the certificate: name the key that the certificate was issued for".into()
                 }

@@ -16,7 +16,11 @@ pub fn lease(text: &str) -> Result<LeaseId, String> {
     let digits = text.strip_prefix("0x").unwrap_or(text);
     // A negative id is written as in etcd: as an unsigned number of 64 bits.
     let lease = i64::from_str_radix(digits, 16).or_else(|_| u64::from_str_radix(digits, 16).map(u64::cast_signed));
-    lease.map(LeaseId).map_err(|_| format!("`{text}` is not a lease: leases are hexadecimal numbers"))
+    // JSON has it in decimal, with more digits than a hexadecimal id can have.
+    lease
+        .or_else(|_| text.parse())
+        .map(LeaseId)
+        .map_err(|_| format!("`{text}` is not a lease: leases are hexadecimal numbers"))
 }
 
 /// The fence of a lock, as `quorate lock` passes it in `QUORATE_FENCE`: the key of the lock's holder, and the revision

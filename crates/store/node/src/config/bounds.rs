@@ -11,16 +11,21 @@ use serde::{Deserialize, Serialize};
 #[serde(deny_unknown_fields, default)]
 pub struct Bounds {
     /// The size of the store from which on the node refuses writes, in bytes; 0 is no bound.
+    #[serde(deserialize_with = "quorate_timing::size::in_bytes")]
     pub quota_bytes: u64,
     /// The size of the log, in bytes. Near it the node refuses writes until the log has freed itself.
+    #[serde(deserialize_with = "quorate_timing::size::in_bytes")]
     pub log_bytes: u64,
     /// The growth of the log after which the store is checkpointed at the latest, in bytes. After a checkpoint the log can be cut.
+    #[serde(deserialize_with = "quorate_timing::size::in_bytes")]
     pub checkpoint_bytes: u64,
     /// The memory for all keyspaces together, in bytes. By default it follows the machine or control group.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "quorate_timing::size::in_bytes")]
     pub memory_bytes: Option<u64>,
     /// The memory in which all stores together may cache what they have read, in bytes. By default a part of `memory_bytes`.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "quorate_timing::size::in_bytes")]
     pub cache_bytes: Option<u64>,
     /// How long a request may wait for its answer before its outcome is called unknown, in milliseconds.
     #[serde(deserialize_with = "in_milliseconds", alias = "patience_ms")]

@@ -418,8 +418,12 @@ pub fn voters_among(nodes: &[u32]) -> Vec<u32> {
     nodes[..count.saturating_sub(usize::from(count.is_multiple_of(2)))].to_vec()
 }
 
+/// The longest file of a node.
+pub const CONFIG_BYTES_MAX: usize = 4 << 20;
+
 fn read_text(path: &Path) -> anyhow::Result<String> {
-    fs::read_to_string(path).with_context(|| format!("cannot read the configuration {}", path.display()))
+    quorate_text_file::read(path, CONFIG_BYTES_MAX)
+        .with_context(|| format!("cannot read the configuration {}", path.display()))
 }
 
 /// Whether a setting can be left out of a file.

@@ -122,8 +122,7 @@ pub fn parse_key(name: &str, scope: Scope) -> Result<Key, String> {
 pub fn parse_value(setting: Setting, text: &str) -> Result<Value, String> {
     let value = match setting {
         Setting::Quota => {
-            let advice = "write it without a unit, like 8589934592 for 8 GiB, or 0 for no quota";
-            Value::Bytes(text.parse().map_err(|_| format!("`{text}` is no number of bytes: {advice}"))?)
+            Value::Bytes(quorate_timing::size::parse(text).map_err(|why| format!("{why}, or 0 for no quota"))?)
         }
         Setting::Rate => {
             let advice = "write a whole number like 500, or 0 for no limit";

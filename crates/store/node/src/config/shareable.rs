@@ -23,7 +23,7 @@ const PLAIN: &[(&str, &str)] = &[
     ("backup", "to interval_ms keep without staging"),
     ("backup.s3", "region ca_file"),
     ("auth", "token_ttl_s bcrypt_cost audit_log public_member_list"),
-    ("workflows", "retention_ms shards ca_file account_id mock_file"),
+    ("workflows", "retention_ms stuck_after_ms stop_grace_ms shards ca_file account_id mock_file"),
     ("workflows.aws", "region credentials_file profile roles"),
 ];
 

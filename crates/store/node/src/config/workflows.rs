@@ -14,6 +14,12 @@ pub struct WorkflowsConfig {
     /// How long an execution is kept after its end. Default: 90 days.
     #[serde(deserialize_with = "in_milliseconds")]
     pub retention_ms: u64,
+    /// After how long without progress an execution is listed as stuck. Default: 15 minutes.
+    #[serde(deserialize_with = "in_milliseconds")]
+    pub stuck_after_ms: u64,
+    /// For how long a node that is told to stop lets the calls of tasks finish. Default: 25 s.
+    #[serde(deserialize_with = "in_milliseconds")]
+    pub stop_grace_ms: u64,
     /// Over how many shards executions are spread; by default one for each node. Counts only when workflows are first used.
     pub shards: Option<u32>,
     /// The origins that HTTP tasks may call, like `https://api.example`. The port `*` is any port, and `*` alone any origin.
@@ -88,6 +94,8 @@ impl Default for WorkflowsConfig {
     fn default() -> Self {
         Self {
             retention_ms: 90 * 86_400_000,
+            stuck_after_ms: 15 * 60_000,
+            stop_grace_ms: 25_000,
             shards: None,
             http_allowed: Vec::new(),
             lambda_endpoint: None,
