@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use quorate_etcd_messages::etcdserverpb::ResponseHeader;
 use quorate_etcd_messages::metadata::{HAS_LEADER, OPERATION_ID};
-use quorate_frontend::auth::Caller;
-use quorate_frontend::{Call, Frontend, MemoryPermit};
+use quorate_etcd_messages::rpc::Rpc;
+use quorate_frontend::auth::{Action, Caller};
+use quorate_frontend::{Call, Frontend, MemoryPermit, Pending};
 use quorate_kv::Revision;
 use quorate_kv::once::check_id;
 use tonic::metadata::MetadataMap;
@@ -13,6 +14,9 @@ use tonic::{Request, Response, Status};
 use crate::errors::OrStatus;
 use crate::streamed_answer::Form;
 use crate::{convert, previous};
+
+/// The longest request that is decoded before its login is checked.
+const SHORT_BYTES_MAX: usize = 4 << 10;
 
 /// What a handler returns.
 pub(crate) type Answer<T> = Result<T, Status>;
@@ -44,8 +48,18 @@ impl CallContext {
     /// Takes a request of gRPC apart.
     pub(crate) fn of_grpc<M>(frontend: Frontend, request: Request<M>) -> (Self, M) {
         let (metadata, extensions, message) = request.into_parts();
-        let caller = Caller::of(metadata.as_ref(), extensions.get());
+        // The gateway passes on the caller whom it has counted.
+        let caller = extensions.get().cloned().unwrap_or_else(|| Caller::of(metadata.as_ref(), extensions.get()));
         (Self::new(frontend, caller, metadata, Some(Form::Grpc)), message)
+    }
+
+    /// Refuses a long request that has no user, before it is decoded. A short one is decoded first, as etcd orders its errors.
+    pub(crate) fn check_login(&self, rpc: Rpc, request: &[u8]) -> Option<Pending<'_, ()>> {
+        if request.len() <= SHORT_BYTES_MAX || rpc == Rpc::Authenticate || self.frontend.auth.is_off() {
+            return None;
+        }
+        let call = Call { caller: self.caller.clone(), ..Call::default() };
+        Some(Box::pin(async move { self.frontend.gate.authorize(&call, Action::Use).await.map(drop) }))
     }
 
     /// The caller and the options, for a request whose permissions the frontend checks.

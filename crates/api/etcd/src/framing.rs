@@ -18,6 +18,9 @@ use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataValue};
 
 /// The flag for compression, and the length.
 const PREFIX_BYTES: usize = 5;
+/// How much is reserved for each byte that has arrived. A length alone reserves nothing.
+const RESERVED_PER_BYTE: usize = 16;
+
 static ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
 /// Refuses a request that is compressed.
@@ -41,10 +44,12 @@ pub(crate) async fn read(mut body: Body, bytes_max: usize) -> Result<Bytes, Stat
             prefix_len = end;
             if prefix_len == PREFIX_BYTES {
                 missing = length_in(prefix, bytes_max)?;
-                message.reserve_exact(missing);
             }
         }
         data.truncate(missing);
+        if message.capacity() < message.len() + data.len() {
+            message.reserve_exact(missing.min(RESERVED_PER_BYTE * (message.len() + data.len())));
+        }
         missing -= data.len();
         message.extend_from_slice(&data);
     }

@@ -6,8 +6,8 @@
 use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
-use prost::Message;
 use quorate_etcd_messages::codec::Codec;
+use quorate_etcd_messages::decode;
 use quorate_etcd_messages::rpc::{self, Rpc};
 use quorate_frontend::{Frontend, RESHARD_BYTES_MAX};
 use tonic::body::Body;
@@ -22,7 +22,8 @@ use crate::{election, errors, framing, health, kv, lease, maintenance, watch};
 /// Answers a call. Its sender has the permissions that do not depend on the message.
 pub fn serve(frontend: Frontend, rpc: Rpc, request: http::Request<Body>) -> BoxFuture<'static, http::Response<Body>> {
     // Nodes of the previous release move keys in such large requests; the frontend checks the size of client writes again.
-    let moved_bytes_max = if rpc.service() == rpc::Service::Kv { RESHARD_BYTES_MAX } else { 0 };
+    let may_move = rpc.service() == rpc::Service::Kv && frontend.topology.may_have_previous_release();
+    let moved_bytes_max = if may_move { RESHARD_BYTES_MAX } else { 0 };
     let bytes_max = frontend.limits.message_bytes_max() + moved_bytes_max;
     if let Err(status) = framing::check_encoding(request.headers()) {
         return Box::pin(std::future::ready(status.into_http()));
@@ -42,9 +43,14 @@ pub fn serve(frontend: Frontend, rpc: Rpc, request: http::Request<Body>) -> BoxF
     macro_rules! unary {
         ($handler:path) => {
             single!(|mut cx, message| {
-                let message = match Message::decode(message) {
+                if let Some(checking) = cx.check_login(rpc, &message)
+                    && let Err(error) = checking.await
+                {
+                    return errors::status(&error).into_http();
+                }
+                let message = match decode::protobuf(message) {
                     Ok(message) => message,
-                    Err(error) => return Status::internal(error.to_string()).into_http(),
+                    Err(error) => return Encoding::Protobuf.refusal(error).into_http(),
                 };
                 let answer = $handler(&mut cx, message).await;
                 answer.map(|answer| framing::respond(cx.response.map(|()| answer), framing::frame_message))

@@ -35,7 +35,7 @@ mod streamed_answer;
 pub mod unary;
 mod watch;
 
-pub use quorate_etcd_messages::{CLUSTER_VERSION, VERSION, rpc};
+pub use quorate_etcd_messages::{CLUSTER_VERSION, VERSION, decode, rpc};
 
 pub use call::{CallContext, SlowToEncode};
 pub use election::observe;

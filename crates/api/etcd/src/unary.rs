@@ -5,15 +5,15 @@
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_etcd_messages::decode::{self, Allowance, Undecoded};
 use quorate_etcd_messages::rpc::Rpc;
-use quorate_frontend::{Pending, offload_message};
+use quorate_frontend::{Error, Pending, offload_message};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use tonic::{Response, Status};
 
 use crate::call::{CallContext, SlowToEncode};
-use crate::errors::OrStatus;
+use crate::errors::{self, OrStatus};
 use crate::{auth, cluster, election, kv, lease, lock, maintenance};
 
 /// How the messages of a call are written.
@@ -49,6 +49,9 @@ async fn handle(cx: &mut CallContext, rpc: Rpc, request: Bytes, encoding: Encodi
         ($handler:path) => {
             Ok(encoding.writer($handler(cx, encoding.parse(request)?).await?))
         };
+    }
+    if let Some(checking) = cx.check_login(rpc, &request) {
+        checking.await.or_status()?;
     }
     match rpc {
         Rpc::Range => unary!(kv::range),
@@ -108,11 +111,21 @@ async fn handle(cx: &mut CallContext, rpc: Rpc, request: Bytes, encoding: Encodi
 
 impl Encoding {
     /// Parses the message of a request. In JSON, too, an empty body is an empty message.
-    pub fn parse<M: Message + Default + DeserializeOwned>(self, request: Bytes) -> Result<M, Status> {
-        match self {
-            Self::Protobuf => M::decode(request).map_err(|error| Status::internal(error.to_string())),
+    pub fn parse<M: Message + Default + DeserializeOwned + 'static>(self, request: Bytes) -> Result<M, Status> {
+        let decoded = match self {
+            Self::Protobuf => decode::protobuf(request),
             Self::Json if request.trim_ascii().is_empty() => Ok(M::default()),
-            Self::Json => from_json(&request).map_err(|error| Status::invalid_argument(error.to_string())),
+            Self::Json => decode::json(&request, Allowance::USUAL),
+        };
+        decoded.map_err(|error| self.refusal(error))
+    }
+
+    /// What etcd answers to a request that it cannot decode.
+    pub fn refusal(self, error: Undecoded) -> Status {
+        match (error, self) {
+            (Undecoded::TooManyParts(_), _) => errors::status(&Error::TooManyOps),
+            (Undecoded::Invalid(why), Self::Protobuf) => Status::internal(why),
+            (Undecoded::Invalid(why), Self::Json) => Status::invalid_argument(why),
         }
     }
 
@@ -121,30 +134,6 @@ impl Encoding {
             Self::Protobuf => Ok(answer.encode_to_vec()),
             Self::Json => to_json(&answer),
         })
-    }
-}
-
-/// Parses JSON. As in protobuf's JSON mapping, a null field counts as left out. Hardly any request has one, so null fields are removed only
-/// when the JSON cannot be parsed with them.
-pub fn from_json<M: DeserializeOwned>(json: &[u8]) -> Result<M, serde_json::Error> {
-    serde_json::from_slice(json).or_else(|error| {
-        let mut value = serde_json::from_slice(json)?;
-        if leave_out_nulls(&mut value) { M::deserialize(value) } else { Err(error) }
-    })
-}
-
-/// Removes all fields that are null, and returns whether there were any. Recursion is bounded, because serde_json reads at most 128 levels.
-fn leave_out_nulls(value: &mut Value) -> bool {
-    let within = |found, value| leave_out_nulls(value) || found;
-    match value {
-        Value::Object(fields) => {
-            let len = fields.len();
-            fields.retain(|_, field| !field.is_null());
-            let has_lost = fields.len() < len;
-            fields.values_mut().fold(has_lost, within)
-        }
-        Value::Array(items) => items.iter_mut().fold(false, within),
-        _ => false,
     }
 }
 

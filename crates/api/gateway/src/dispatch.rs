@@ -158,7 +158,7 @@ impl Services {
         self,
         rpc: Rpc,
         asked: Asked<'static>,
-        request: Request<Incoming>,
+        mut request: Request<Incoming>,
         calls: Arc<Semaphore>,
     ) -> impl Future<Output = Result<Response<Body>, Infallible>> {
         async move {
@@ -172,7 +172,7 @@ impl Services {
                 Err(error) => return refuse(errors::status(&error)),
             };
             self.frontend().term.announce().await;
-            if let Some(checking) = self.check_sender(rpc, &request)
+            if let Some(checking) = self.check_sender(rpc, &mut request)
                 && let Err(error) = checking.await
             {
                 outcome.record(errors::code(&error));
@@ -191,9 +191,15 @@ impl Services {
         }
     }
 
-    /// Checks the permissions that do not depend on the message, if the call has any. Gets and puts have none, so their futures need no
-    /// room for the check.
-    fn check_sender(&self, rpc: Rpc, request: &Request<Incoming>) -> Option<Pending<'static, ()>> {
+    /// Counts the call for its user, and checks the permissions that do not depend on the message. Gets and puts have none, so their futures
+    /// need no room for the check.
+    fn check_sender(&self, rpc: Rpc, request: &mut Request<Incoming>) -> Option<Pending<'static, ()>> {
+        if self.frontend().tenants.has_limited_users() {
+            match self.for_sender(request).enter_rpc(rpc) {
+                Ok(services) => drop(request.extensions_mut().insert(services.call().caller)),
+                Err(error) => return Some(Box::pin(future::err(error))),
+            }
+        }
         let action = permission::action(rpc)?;
         let services = self.for_sender(request);
         Some(Box::pin(async move { services.authorize(action).await }))

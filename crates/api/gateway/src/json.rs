@@ -24,10 +24,11 @@ use super::pages::{self, JSON, TEXT};
 use super::permission;
 use super::request_log::Asked;
 use super::service::{BODY_TIMEOUT, CallOutcome, Services, TOO_SLOW};
+use quorate_etcd::decode::{self, Allowance};
 use quorate_etcd::errors::{self, OrStatus};
 use quorate_etcd::grpc::until_stop;
 use quorate_etcd::rpc::{Kind, Rpc};
-use quorate_etcd::unary::{self, Encoding, from_json, to_json};
+use quorate_etcd::unary::{self, Encoding, to_json};
 use quorate_etcd::{CallContext, Form, StreamedResponse, observe, open_watch, renewals, snapshot};
 use quorate_etcd_messages::metadata;
 use quorate_frontend::{Call, Error, Frontend};
@@ -110,6 +111,7 @@ async fn answer(
     framing: Framing,
     outcome: &mut CallOutcome,
 ) -> Result<Response<Body>, Status> {
+    let services = &services.enter_rpc(rpc).or_status()?;
     if let Some(action) = permission::action(rpc) {
         services.authorize(action).await.or_status()?;
     }
@@ -172,7 +174,9 @@ async fn whole(frontend: &Frontend, body: Body) -> Result<Bytes, Status> {
 /// The messages in a body, as they arrive.
 fn messages<M: DeserializeOwned + 'static>(frontend: &Frontend, body: Body, framing: Framing) -> BoxStream<M> {
     let reader = MessageReader { body: Some(body), framing, read: BytesMut::new(), bytes_max: bytes_max(frontend) };
-    let parse = |json: Bytes| from_json(&json).map_err(|error| Status::invalid_argument(error.to_string()));
+    let parse = |json: Bytes| {
+        decode::json(&json, Allowance::USUAL).map_err(|error| Status::invalid_argument(error.to_string()))
+    };
     Box::pin(stream::try_unfold(reader, MessageReader::next).map(move |json| parse(json?)))
 }
 

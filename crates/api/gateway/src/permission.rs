@@ -3,6 +3,11 @@
 use quorate_etcd::rpc::Rpc;
 use quorate_frontend::auth::Action;
 
+/// Whether a call only keeps or gives back what its sender has. No rate refuses that.
+pub(super) fn keeps_or_frees(rpc: Rpc) -> bool {
+    matches!(rpc, Rpc::LeaseKeepAlive | Rpc::LeaseRevoke | Rpc::Unlock | Rpc::Resign | Rpc::Compact)
+}
+
 /// `None` if the permissions depend on the message. The service then passes its caller to the frontend, which checks the request.
 /// Only methods of the frontend that take a `Call` check it.
 pub(super) fn action(rpc: Rpc) -> Option<Action<'static>> {

@@ -13,6 +13,7 @@ use quorate_workflow_host::Workflows;
 use tonic::Code;
 
 use crate::answer_cache::AnswerCache;
+use crate::permission;
 
 /// How long the request of a unary call may take to arrive.
 pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(50);
@@ -57,6 +58,20 @@ impl Services {
     /// Where the client's connection comes from.
     pub fn client(&self) -> Option<SocketAddr> {
         self.1.address()
+    }
+
+    /// Counts a request for the rate of its user, and returns the services for its steps. Logging in is free, and so is what only root may
+    /// do, who must be able to lift a rate.
+    pub fn enter(&self, action: Option<Action<'_>>) -> Result<Self, Error> {
+        if matches!(action, Some(Action::Public | Action::Administer(_) | Action::Diagnose(_))) {
+            return Ok(self.clone());
+        }
+        Ok(self.for_caller(self.0.frontend.gate.enter(self.1.clone(), 0)?))
+    }
+
+    /// The same for a call of etcd's API.
+    pub fn enter_rpc(&self, rpc: Rpc) -> Result<Self, Error> {
+        if permission::keeps_or_frees(rpc) { Ok(self.clone()) } else { self.enter(permission::action(rpc)) }
     }
 
     pub async fn authorize(&self, action: Action<'_>) -> Result<(), Error> {

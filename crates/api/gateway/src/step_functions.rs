@@ -6,6 +6,7 @@ use std::pin::pin;
 use http::header::AUTHORIZATION;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
+use quorate_etcd::decode::Allowance;
 use quorate_frontend::Error;
 use quorate_sigv4 as sigv4;
 use quorate_workflow_host::{Exception, REQUEST_BYTES_MAX, TARGETS, Workflows, exception};
@@ -61,6 +62,9 @@ async fn answer(services: &Services, workflows: &Workflows, request: Request<Inc
     let (head, body) = request.into_parts();
     let body = read_body(Body::new(body), REQUEST_BYTES_MAX).await;
     let body = body.map_err(|refused| Exception::new(refused.0.as_u16(), "ValidationException", refused.1))?;
+    let too_many =
+        |error| Exception::new(400, "ValidationException", format!("the request is not understood: {error}"));
+    Allowance::USUAL.check_json(&body).map_err(too_many)?;
     let text = |name| head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let (frontend, authorization) = (services.frontend(), text(AUTHORIZATION.as_str()));
     let (mut caller, signature) = (services.call().caller, sigv4::Authorization::parse(authorization));

@@ -3,6 +3,7 @@
 //! `generated/` is written by `cargo run -p xtask --features codegen -- codegen` from the files in `proto/`.
 
 pub mod codec;
+pub mod decode;
 pub mod metadata;
 pub mod rpc;
 

@@ -178,6 +178,7 @@ impl Frontend {
                 peers: peers.clone(),
             },
             watches: Watches {
+                gate: Arc::clone(&gate),
                 auth: auth.clone(),
                 topology: topology.clone(),
                 leader: leader.clone(),

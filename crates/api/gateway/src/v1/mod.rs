@@ -67,6 +67,7 @@ mod services;
 mod settings;
 mod status;
 mod stream;
+mod stream_places;
 mod time;
 mod traces;
 mod trust;
@@ -214,9 +215,9 @@ async fn answer(
         Route::Txn => return writes::txn(services, head, body).await,
         Route::Watch => return watch::watch(services, head).await,
         Route::ListBases => versions::list(services, head).await?,
-        Route::GetVersion => return versions::get(frontend, decoded(parameter), head).await,
-        Route::PutVersion => return versions::put(frontend, decoded(parameter), head, body).await,
-        Route::ForgetVersions => return versions::forget(frontend, decoded(parameter), head).await,
+        Route::GetVersion => return versions::get(services, decoded(parameter), head).await,
+        Route::PutVersion => return versions::put(services, decoded(parameter), head, body).await,
+        Route::ForgetVersions => return versions::forget(services, decoded(parameter), head).await,
         Route::ListLocks => return locks::list(services, head).await,
         Route::GetLock => return locks::show(services, &decoded(parameter)).await,
         Route::TakeLock => return locks::take(services, decoded(parameter), body).await,

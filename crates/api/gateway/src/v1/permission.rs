@@ -1,4 +1,4 @@
-//! Who sends a request to `/v1`, and the action of each route. Both are checked before the route's handler runs.
+//! Who sends a request to `/v1`, and the action of each route. Both are checked, and the request is counted for its user, before the route's handler runs.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -136,6 +136,11 @@ pub(super) async fn check(
         Route::ListBackups | Route::ListBackupSchedules => Action::On(Verb::See, Resource::Node, "*"),
         Route::SaveSnapshot => as_for(Rpc::Snapshot),
         Route::CollectBundle => Action::Diagnose("collect a debug bundle"),
+    };
+    let services = match route {
+        Route::RenewLease | Route::RevokeLease | Route::RenewLock | Route::ReleaseLock | Route::Compact => services,
+        super::workflows::routes!() => services, // each operation behind these is counted
+        _ => services.enter(Some(action))?,
     };
     services.authorize(action).await?;
     Ok(services)

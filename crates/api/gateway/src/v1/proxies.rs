@@ -88,7 +88,15 @@ pub(super) async fn list(services: &Services, head: &Parts) -> Result<String, Re
     let last = proxies.keys().next_back().filter(|_| later.len() > 0);
     let next = last.map(|last| page::next(PATH, &query, "after", last.as_bytes()));
     let sample = meters::own_sample(Subject::All, proxies.clone()).await?;
-    let encode = move || to_json(&ProxyList { proxies: ProxyRow::of(&proxies, &sample).collect(), next });
+    let may_read_services = services.authorize(Action::Read(&change::span_of_all())).await.is_ok();
+    let encode = move || {
+        let mut proxies: Vec<_> = ProxyRow::of(&proxies, &sample).collect();
+        // A problem may quote a secret of its service.
+        for row in proxies.iter_mut().filter(|row| row.answers && !may_read_services) {
+            row.problems.fill("a problem that only users see who may read all services".to_owned());
+        }
+        to_json(&ProxyList { proxies, next })
+    };
     Ok(offload_message(encode).await?)
 }
 

@@ -22,7 +22,7 @@ use tonic::body::Body;
 use super::error::Refused;
 use crate::service::{BODY_TIMEOUT, Services, TOO_SLOW};
 use quorate_etcd::convert::own;
-use quorate_etcd::unary::from_json;
+use quorate_etcd::decode::{self, Allowance};
 use quorate_frontend::Call;
 use quorate_frontend::compare_and_set::{self, Conditions};
 
@@ -249,7 +249,13 @@ pub(crate) async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, Ref
 
 /// Parses a body as JSON.
 pub(super) fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refused> {
-    from_json(body).map_err(|error| Refused::bad_request(format!("the request is not understood: {error}")))
+    parse_json_within(body, Allowance::USUAL)
+}
+
+/// The same for a body that may have so many parts.
+pub(super) fn parse_json_within<T: DeserializeOwned>(body: &[u8], allowance: Allowance) -> Result<T, Refused> {
+    decode::json(body, allowance)
+        .map_err(|error| Refused::bad_request(format!("the request is not understood: {error}")))
 }
 
 #[cfg(test)]

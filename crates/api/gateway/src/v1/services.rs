@@ -5,6 +5,7 @@
 
 use http::request::Parts;
 use http::{HeaderName, Method, Response, StatusCode, header};
+use quorate_etcd::decode::Allowance;
 use quorate_frontend::offload_message;
 use quorate_kv::{LeaseId, Range, Revision, Span, Txn};
 use quorate_service_catalog::change::{self, Change, Edit, Rejected, Revisions, StoredKeys};
@@ -100,6 +101,7 @@ async fn read_change(head: &Parts, body: Body, parameters: &[&str]) -> Result<(C
     let query = Query::of(head, parameters)?;
     let mode = if query.flag("dry_run")? { Mode::DryRun } else { Mode::Write };
     let body = read_body(body, SETTINGS_BYTES_MAX).await?;
+    Allowance::USUAL.check_json(&body).map_err(|error| Refused::bad_request(error.to_string()))?;
     let fields = if body.is_empty() { Ok(Map::new()) } else { serde_json::from_slice(&body) };
     let change = Change {
         edit: match head.method {

@@ -31,7 +31,6 @@ use http_body_util::BodyExt as _;
 use percent_encoding::percent_encode;
 use quorate_frontend::{Error, offload_message};
 use serde_json::{Value, json};
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::body::Body;
@@ -39,6 +38,7 @@ use tonic::body::Body;
 use super::error::Refused;
 use super::page::IN_QUERY;
 use super::request::{decoded, text};
+use super::stream_places::Place;
 use super::watch::{HEARTBEAT, LAST_EVENT_ID, event_stream};
 use super::{ROUTES, Route};
 use crate::service::Services;
@@ -63,11 +63,6 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the stream waits for the first answers before it begins.
 const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How many streams a node serves at once.
-const STREAMS_MAX: usize = 256;
-
-static STREAMS: Semaphore = Semaphore::const_new(STREAMS_MAX);
-
 struct Topic {
     name: &'static str,
     /// A route without a part in braces.
@@ -117,16 +112,15 @@ struct Merged {
     topics: SelectAll<BoxStream<'static, Message>>,
     /// By topic: how far the client has been told.
     cursors: BTreeMap<&'static str, String>,
-    _permit: SemaphorePermit<'static>,
+    _place: Place,
 }
 
 /// Streams the topics until the client disconnects, or may see none of them any more.
 pub(super) async fn open(services: &Services, head: &Parts) -> Result<Response<Body>, Refused> {
     let mut subscriptions = subscriptions(services, head)?;
-    let why = || format!("this node serves {STREAMS_MAX} streams already: close one, or ask another node");
-    let permit = STREAMS.try_acquire().map_err(|_| Refused(StatusCode::TOO_MANY_REQUESTS, why()))?;
+    let place = Place::take(services.frontend().auth.identity_of(&services.call().caller).await.ok())?;
     let resumed = subscriptions.iter().filter_map(|one| Some((one.topic.name, one.cursor.clone()?)));
-    let mut merged = Merged { topics: SelectAll::new(), cursors: resumed.collect(), _permit: permit };
+    let mut merged = Merged { topics: SelectAll::new(), cursors: resumed.collect(), _place: place };
 
     let firsts = join_all(subscriptions.iter_mut().map(|one| timeout(FIRST_ANSWER_TIMEOUT, one.look()))).await;
     for (subscription, first) in subscriptions.into_iter().zip(firsts) {
@@ -208,7 +202,7 @@ impl Subscription {
         // In a task of its own, the request ends although the client reads nothing. It may hold locks for which other clients wait.
         // The set ends the task when the client leaves, so that the limit on streams also bounds their requests.
         let mut asking = JoinSet::new();
-        asking.spawn(ask(self.services.clone(), self.topic, self.uri()));
+        asking.spawn(ask(self.services.for_caller(self.services.call().caller.uncounted()), self.topic, self.uri()));
         let outcome = asking.join_next().await.and_then(Result::ok).unwrap_or_else(|| Err(Error::Stopped.into()));
         let digest =
             outcome.as_ref().map_or_else(|Refused(status, why)| digest(&(status, why)), |answer| answer.digest);

@@ -21,8 +21,9 @@ use futures_util::future::join_all;
 use http::request::Parts;
 use http::{HeaderValue, Response, StatusCode, header};
 use quorate_etcd::rpc::Rpc;
-use quorate_kv::Txn;
+use quorate_frontend::auth::Action;
 use quorate_kv::version::{Moved, Version, Versions};
+use quorate_kv::{Command, Put, Txn};
 use serde::Serialize;
 use serde_json::json;
 use tonic::body::Body;
@@ -95,9 +96,9 @@ async fn row(frontend: &Frontend, name: &Bytes) -> Option<BaseRow> {
 }
 
 /// Reads a base, a detail or a list.
-pub(super) async fn get(frontend: &Frontend, name: Bytes, head: &Parts) -> Result<Response<Body>, Refused> {
+pub(super) async fn get(services: &Services, name: Bytes, head: &Parts) -> Result<Response<Body>, Refused> {
     let query = Query::of(head, &["version", "detail", "list", "after"])?;
-    let base = Base::of(frontend, &name)?;
+    let base = Base::admitted(services, &name, None).await?;
     let version = version(&query, "version")?;
     let request = match (text(&query, "list"), query.get("detail")) {
         (Some("versions"), _) => VersionsRequest::Versions(self::version(&query, "after")?.unwrap_or(Version(0))),
@@ -132,9 +133,10 @@ pub(super) async fn get(frontend: &Frontend, name: Bytes, head: &Parts) -> Resul
 }
 
 /// Makes a new version, or writes a detail.
-pub(super) async fn put(frontend: &Frontend, name: Bytes, head: &Parts, body: Body) -> Result<Response<Body>, Refused> {
+pub(super) async fn put(services: &Services, name: Bytes, head: &Parts, body: Body) -> Result<Response<Body>, Refused> {
     let query = Query::of(head, &["version", "detail", "carry"])?;
-    let base = Base::of(frontend, &name)?;
+    let value = read_body(body, services.frontend().limits.request_bytes_max).await?;
+    let base = Base::admitted(services, &name, Some(&value)).await?;
     let (mut version, carry) = (version(&query, "version")?, query.get("carry").is_some());
     match Tags::of(&head.headers, &header::IF_MATCH)? {
         None => {}
@@ -145,7 +147,6 @@ pub(super) async fn put(frontend: &Frontend, name: Bytes, head: &Parts, body: Bo
         }
         Some(_) => return Err(Refused::bad_request("`if-match` is the `etag` of a base, in the place of `version`")),
     }
-    let value = read_body(body, frontend.limits.request_bytes_max).await?;
     let version = match query.get("detail") {
         None => base.put(version, value).await?,
         Some(name) if name.is_empty() => return Err(Refused::bad_request("a detail has a name")),
@@ -159,12 +160,12 @@ pub(super) async fn put(frontend: &Frontend, name: Bytes, head: &Parts, body: Bo
 }
 
 /// Forgets old versions.
-pub(super) async fn forget(frontend: &Frontend, name: Bytes, head: &Parts) -> Result<Response<Body>, Refused> {
+pub(super) async fn forget(services: &Services, name: Bytes, head: &Parts) -> Result<Response<Body>, Refused> {
     let query = Query::of(head, &["before"])?;
     let Some(oldest) = version(&query, "before")? else {
         return Err(Refused::bad_request("say which versions to forget: `before=3` are 1 and 2"));
     };
-    let base = Base::of(frontend, &name)?;
+    let base = Base::admitted(services, &name, None).await?;
     if let Err(Moved { newest }) = base.run(base.versions.forget(oldest)).await? {
         let newest = newest.ok_or_else(|| base.missing())?;
         let why = format!("{} is at version {}, and the newest is never forgotten", base.name, newest.0);
@@ -185,6 +186,15 @@ struct Base<'f> {
 }
 
 impl<'f> Base<'f> {
+    /// Counts the request for rates and quotas: as the put of `value`, or else as a read. Its steps are then the node's own.
+    async fn admitted(services: &'f Services, key: &Bytes, value: Option<&Bytes>) -> Result<Self, Refused> {
+        let base = Self::of(services.frontend(), key)?;
+        let span = base.versions.span();
+        let put = value.map(|value| Command::Put(Put::new(span.start().clone(), value.clone())));
+        base.frontend.gate.admit(&services.call(), put.as_ref().map_or(Action::Read(&span), Action::Command)).await?;
+        Ok(base)
+    }
+
     fn of(frontend: &'f Frontend, key: &Bytes) -> Result<Self, Refused> {
         let versions = Versions::of(key.clone());
         frontend.topology.number_of(&versions.span())?; // all of its keys must be in one keyspace

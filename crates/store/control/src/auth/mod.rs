@@ -24,6 +24,8 @@ pub use refusal::Refusal;
 
 /// The feature level from which a cluster has users.
 pub const LEVEL: u32 = 3;
+/// The feature level from which a new user differs from an earlier one with the same name.
+pub const SERIAL_LEVEL: u32 = 15;
 /// The role that allows everything, and the user who must have it.
 pub const ROOT: &str = "root";
 /// The largest encoded table.
@@ -57,7 +59,8 @@ impl Table {
     /// The feature level from which all nodes can read it.
     #[must_use]
     pub fn level(&self) -> u32 {
-        self.roles.values().flat_map(|role| &role.grants).map(Grant::level).max().unwrap_or(LEVEL)
+        let of_users = self.users.values().filter(|user| user.serial != 0).map(|_| SERIAL_LEVEL);
+        self.roles.values().flat_map(|role| &role.grants).map(Grant::level).chain(of_users).max().unwrap_or(LEVEL)
     }
 
     /// Whether permissions are checked.
@@ -103,6 +106,8 @@ impl fmt::Debug for Secret {
 /// A user.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct User {
+    /// Tells the user from others that had the name: the table's revision when it was added. 0 below [`SERIAL_LEVEL`].
+    pub serial: u64,
     /// The bcrypt hash of the password; `None` if the user cannot log in with one.
     pub password: Option<Secret>,
     /// The table's revision when the user was added or got a new password. Older tokens are invalid.

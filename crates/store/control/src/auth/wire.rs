@@ -1,15 +1,41 @@
 //! The encoding of users and roles. Tags are on disks and on the wire, so a tag is never reused.
 
-use quorate_model::{wire_enum, wire_struct};
+use quorate_model::{DecodeError, Reader, Wire, wire_enum, wire_struct};
 
 use super::{Access, Change, Grant, KeyRange, Resource, Role, Secret, Status, Table, User, Verb};
 
 wire_struct!(Table { status, revision, users, roles });
 wire_struct!(Secret { 0 });
-wire_struct!(User { password, password_revision, roles, access_keys });
 wire_struct!(Role { permissions, grants });
 wire_struct!(KeyRange { key, range_end });
 wire_struct!(Grant { resource, pattern, verb });
+
+/// Stands before the serial number of a user who has one. No password begins with it.
+const HAS_SERIAL: u8 = 2;
+
+impl Wire for User {
+    fn encode(&self, out: &mut alloc::vec::Vec<u8>) {
+        if self.serial != 0 {
+            out.push(HAS_SERIAL);
+            self.serial.encode(out);
+        }
+        self.password.encode(out);
+        self.password_revision.encode(out);
+        self.roles.encode(out);
+        self.access_keys.encode(out);
+    }
+
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        let has_serial = input.peek() == Some(HAS_SERIAL);
+        Ok(Self {
+            serial: if has_serial { input.byte().and_then(|_| Wire::decode(input))? } else { 0 },
+            password: Wire::decode(input)?,
+            password_revision: Wire::decode(input)?,
+            roles: Wire::decode(input)?,
+            access_keys: Wire::decode(input)?,
+        })
+    }
+}
 
 wire_enum! { Status, "status of authentication",
     1 => Off,

@@ -3,7 +3,7 @@
 use alloc::sync::Arc;
 
 use super::system::{Answer, State};
-use crate::auth::{Change, LEVEL, Refusal};
+use crate::auth::{Change, LEVEL, Refusal, SERIAL_LEVEL};
 
 impl State {
     pub(super) fn change_users(&mut self, change: &Change) -> Answer {
@@ -11,7 +11,12 @@ impl State {
             return Answer::AuthRefused(Refusal::Level); // a snapshot would lose the change
         }
         match self.auth.after(change) {
-            Ok(table) => {
+            Ok(mut table) => {
+                if let Change::AddUser(name, _) = change
+                    && let Some(user) = table.users.get_mut(name).filter(|_| self.level >= SERIAL_LEVEL)
+                {
+                    user.serial = table.revision;
+                }
                 self.auth = Arc::new(table);
                 self.done()
             }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_control::auth::{Resource, Verb};
-use quorate_kv::{LeaseId, Revision};
+use quorate_kv::{LeaseId, Revision, Span};
 use quorate_logging::Stage;
 use quorate_model::Wire as _;
 use quorate_node::keyspace::LeaseTime;
@@ -14,12 +14,12 @@ use ring::digest;
 use tokio::time::sleep;
 
 use super::demand::demand_of;
-use crate::auth::{Action, Auth, Event, Need, describe_need, needs};
+use crate::auth::{Action, Auth, Event, Need, Subject, describe_need, needs};
 use crate::cluster::Topology;
 use crate::error::{Error, Pending};
-use crate::request::{Call, Caller, Credentials, Fits, Granted, LockRequest, Reply, Request, typed};
+use crate::request::{Call, Caller, Counted, Credentials, Fits, Granted, LockRequest, Reply, Request, typed};
 use crate::route::Router;
-use crate::tenants::Tenants;
+use crate::tenants::{Demand, Tenants};
 
 /// The shortest term of a lease in milliseconds. Its owner must be able to renew it several times within the term.
 pub const TERM_MS_MIN: i64 = 200;
@@ -52,13 +52,57 @@ impl Gate {
         Ok(Call { caller: Caller::NODE, operation_id, ..*call })
     }
 
-    /// Like [`Gate::authorize`], and then counts the action for the rates of its keyspaces and its user.
-    pub(crate) async fn admit(&self, call: &Call, action: Action<'_>) -> Result<Call, Error> {
-        let checked = self.authorize(call, action).await?;
-        if self.tenants.has_limits() && call.caller.is_counted() {
-            self.count(call, action).await?;
+    /// Whether the caller may do this. Unlike a refusal, a no is not recorded.
+    pub async fn allows(&self, caller: &Caller, action: Action<'_>) -> bool {
+        if self.auth.is_off() || caller.is_node() {
+            return true;
         }
+        let Ok(policy) = self.auth.replica.current().await else { return false };
+        let has_all = |subject: Subject<'_>| needs(action).iter().all(|need| subject.has(need));
+        !policy.table.is_enabled() || self.auth.subject(&policy, caller).is_ok_and(has_all)
+    }
+
+    /// Counts a request with so many bytes to store for the rate of its user, whatever it asks. Each API does that before any handler runs.
+    /// Returns the caller for the request's steps.
+    ///
+    /// # Errors
+    /// [`Error::OverRate`].
+    pub fn enter(&self, caller: Caller, written_bytes: usize) -> Result<Caller, Error> {
+        if caller.counted != Counted::ForNone || !self.tenants.has_limited_users() {
+            return Ok(caller);
+        }
+        self.count(&caller, &Demand { written_bytes, ..Demand::default() })?;
+        Ok(Caller { counted: Counted::ForUser, ..caller })
+    }
+
+    /// Refuses a user whose quota is used up, for a request that stores something outside the user's keyspaces.
+    ///
+    /// # Errors
+    /// [`Error::UserOverQuota`].
+    pub fn check_quota(&self, caller: &Caller) -> Result<(), Error> {
+        self.limited_user(caller).map_or(Ok(()), |user| self.tenants.check_quota(&user))
+    }
+
+    /// Like [`Gate::authorize`], and then counts the action for the rates and quotas of its keyspaces and its user.
+    ///
+    /// # Errors
+    /// When a rate or a quota refuses it; and as for [`Gate::authorize`].
+    pub async fn admit(&self, call: &Call, action: Action<'_>) -> Result<Call, Error> {
+        let checked = self.authorize(call, action).await?;
+        self.count_action(&call.caller, action)?;
         Ok(checked)
+    }
+
+    /// Waits until the rates allow a new watcher. Clients give up a watcher that is refused, and they create all again after a restart.
+    pub(crate) async fn pace_watcher(&self, caller: &Caller, span: &Span) {
+        while let Err(Error::OverRate { wait_ms, .. }) = self.count_action(caller, Action::Read(span)) {
+            sleep(Duration::from_millis(wait_ms.into())).await;
+        }
+    }
+
+    fn count_action(&self, caller: &Caller, action: Action<'_>) -> Result<(), Error> {
+        let demand = (self.tenants.has_limits() && caller.is_counted()).then(|| demand_of(&self.topology, action));
+        demand.flatten().map_or(Ok(()), |demand| self.count(caller, &demand))
     }
 
     /// Counts a request that takes several steps, before the first. Returns the caller for all steps, so that none is refused halfway.
@@ -72,12 +116,12 @@ impl Gate {
         Ok(call.caller.clone().admitted())
     }
 
-    fn count<'a>(&'a self, call: &'a Call, action: Action<'a>) -> Pending<'a, ()> {
-        Box::pin(async move {
-            let Some(demand) = demand_of(&self.topology, action) else { return Ok(()) };
-            let user = if self.tenants.has_limited_users() { self.auth.user_of(&call.caller).await? } else { None };
-            self.tenants.admit(user.as_deref(), &demand)
-        })
+    fn count(&self, caller: &Caller, demand: &Demand) -> Result<(), Error> {
+        self.tenants.admit(self.limited_user(caller).as_deref(), demand, caller.counted)
+    }
+
+    fn limited_user(&self, caller: &Caller) -> Option<String> {
+        self.tenants.has_limited_users().then(|| self.auth.name_of(caller))?
     }
 
     /// Checks a request, and answers it at this node or at a member of its keyspace. A lock or a campaign without a lease gets a new one.

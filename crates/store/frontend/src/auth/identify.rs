@@ -9,7 +9,7 @@ use super::audit::{Event, describe_need};
 use super::needs::Need;
 use super::policy::{Policy, Subject};
 use crate::error::{Error, Pending};
-use crate::request::{Caller, Credentials};
+use crate::request::{Caller, Credentials, author_text};
 
 /// What the credentials of a caller prove.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -55,19 +55,27 @@ impl Auth {
         })
     }
 
-    /// The name of the caller's user; `None` while authentication is off.
+    /// What identifies the caller's user as the author of a workflow; `None` while authentication is off.
     ///
     /// # Errors
     /// When the credentials prove no user, and [`Error::NoLeader`] if this node cannot tell.
-    pub fn user_of<'a>(&'a self, caller: &'a Caller) -> Pending<'a, Option<String>> {
+    pub fn author_of<'a>(&'a self, caller: &'a Caller) -> Pending<'a, Option<String>> {
         Box::pin(async move {
             if self.is_off() {
                 return Ok(None);
             }
             let policy = self.replica.current().await?;
-            let identify = || self.identify(&policy, caller, &Need::User).map(|subject| subject.name.to_owned());
-            policy.table.is_enabled().then(identify).transpose()
+            let subject = policy.table.is_enabled().then(|| self.identify(&policy, caller, &Need::User)).transpose()?;
+            Ok(subject.map(|subject| author_text(subject.name, subject.user.serial)))
         })
+    }
+
+    /// The name of the caller's user, by the newest users that this node knows. It is for counting, and allows nothing.
+    #[must_use]
+    pub fn name_of(&self, caller: &Caller) -> Option<String> {
+        let policy = self.replica.newest();
+        let subject = policy.table.is_enabled().then(|| self.subject(&policy, caller))?;
+        Some(subject.ok()?.name.to_owned())
     }
 
     /// The user whom the caller's credentials prove.
@@ -76,6 +84,9 @@ impl Auth {
             Credentials::None | Credentials::Node => Err(Error::NoCredentials),
             Credentials::Token(token) => self.tokens.verify(policy, token),
             Credentials::Certificate(name) => policy.subject(name).ok_or(Error::PermissionDenied),
+            Credentials::Author(name, serial) => {
+                policy.subject(name).filter(|it| it.user.serial == *serial).ok_or(Error::PermissionDenied)
+            }
             Credentials::AccessKey(id) => policy.owner_of(id).ok_or(Error::InvalidSignature),
         }
     }
@@ -91,7 +102,9 @@ impl Auth {
             (Credentials::Certificate(name), Need::Root(_)) => {
                 self.refuse(caller, name, need, Error::Users(Refusal::UserNotFound))
             }
-            (Credentials::Certificate(name), _) => self.refuse(caller, name, need, error),
+            (Credentials::Certificate(name) | Credentials::Author(name, _), _) => {
+                self.refuse(caller, name, need, error)
+            }
             _ => self.refuse(caller, "", need, error),
         })
     }

@@ -120,13 +120,13 @@ impl Keys {
         private: Option<&[u8]>,
     ) -> anyhow::Result<Self> {
         let private = private.map(|pem| {
-            let der = PrivateKeyDer::from_pem_slice(without_bom(pem)).ok();
+            let der = PrivateKeyDer::from_pem_slice(pem).ok();
             let key = der.and_then(|der| rustls::crypto::ring::sign::any_supported_type(&der).ok());
             key.context("`priv-key` has no unencrypted key in PEM: RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519")
         });
         let private = private.transpose()?;
         let public = match public {
-            Some(pem) => public_key(without_bom(pem)),
+            Some(pem) => public_key(pem),
             None => private.as_deref().and_then(SigningKey::public_key).and_then(|der| key_bits(&der)),
         };
         let public = public.context("`pub-key` must name a PEM file with a PUBLIC KEY or a CERTIFICATE")?;
@@ -159,12 +159,10 @@ fn key_bits(der: &[u8]) -> Option<Vec<u8>> {
     Some(SubjectPublicKeyInfo::from_der(der).ok()?.1.subject_public_key.data.to_vec())
 }
 
-fn without_bom(pem: &[u8]) -> &[u8] {
-    pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem)
-}
-
 fn read(path: &str) -> anyhow::Result<Vec<u8>> {
     let file = folder::expand_home(path.as_ref()).map_err(|why| anyhow!(why))?;
     ensure!(file.metadata().is_ok_and(|it| it.is_file() && it.len() <= KEY_BYTES_MAX), "{path} is no file with a key");
-    std::fs::read(file).with_context(|| format!("cannot read {path}"))
+    std::fs::File::open(file)
+        .and_then(|file| quorate_text_file::read_bytes(file, KEY_BYTES_MAX as usize))
+        .with_context(|| format!("cannot read {path}"))
 }

@@ -151,8 +151,8 @@ async fn keys_of(view: &View, lease: LeaseId) -> Result<Vec<Bytes>, Error> {
     read_offloaded(view, move |view| view.lease_keys(lease)).await
 }
 
-/// A random positive id.
+/// A random positive id. In decimal it has more than 16 digits, so nobody can take it for a hexadecimal one.
 fn fresh_id() -> Result<LeaseId, Error> {
     let chance = u64::from_le_bytes(random()?);
-    Ok(LeaseId(i64::try_from(chance >> 1).expect("63 bits fit").max(1)))
+    Ok(LeaseId(i64::try_from(chance >> 1).expect("63 bits fit") | 1 << 56))
 }

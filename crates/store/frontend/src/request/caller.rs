@@ -27,8 +27,18 @@ pub struct Caller {
     /// Whether TLS protects the client's connection.
     pub is_tls: bool,
     pub(crate) credentials: Credentials,
-    /// Whether no rate or quota refuses its requests.
-    pub(crate) is_admitted: bool,
+    pub(crate) counted: Counted,
+}
+
+/// For which rates and quotas a request has been counted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Counted {
+    #[default]
+    ForNone,
+    /// For the rate of its user. Its steps still count for their keyspaces, and with their bytes.
+    ForUser,
+    /// Nothing refuses its steps.
+    ForAll,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -38,8 +48,10 @@ pub(crate) enum Credentials {
     /// A node, for its own work or for a request that it has checked.
     Node,
     Token(Arc<Token>),
-    /// The common name of a verified certificate, or the author of a workflow.
+    /// The common name of a verified certificate.
     Certificate(Arc<str>),
+    /// The name and the serial number of the author of a workflow.
+    Author(Arc<str>, u64),
     /// The id of the access key whose signature was verified.
     AccessKey(Arc<str>),
 }
@@ -53,7 +65,7 @@ pub(crate) struct Token {
 
 impl Caller {
     pub(crate) const NODE: Self =
-        Self { address: None, is_tls: false, credentials: Credentials::Node, is_admitted: true };
+        Self { address: None, is_tls: false, credentials: Credentials::Node, counted: Counted::ForAll };
 
     /// The client that sent these headers. As in etcd, a token counts before a certificate.
     #[must_use]
@@ -62,7 +74,7 @@ impl Caller {
         let address = connection.map(|connection| connection.address);
         let is_tls = connection.is_some_and(|connection| connection.is_tls);
         let credentials = name.map_or(Credentials::None, Credentials::Certificate);
-        let caller = Self { address, is_tls, credentials, is_admitted: false };
+        let caller = Self { address, is_tls, credentials, counted: Counted::ForNone };
         match headers.get("token").or_else(|| headers.get(http::header::AUTHORIZATION)) {
             Some(token) => caller.with_token(token.as_bytes()),
             None => caller,
@@ -75,10 +87,24 @@ impl Caller {
         self.address
     }
 
-    /// A user on whose behalf the node acts, with the permissions that this user has at each check.
+    /// The user on whose behalf a task acts, with the permissions that this user has at each check. The task itself is counted already.
+    /// `author` is what [`Auth::author_of`](crate::auth::Auth::author_of) has said.
     #[must_use]
-    pub fn named(user: &str) -> Self {
-        Self { credentials: Credentials::Certificate(user.into()), ..Self::default() }
+    pub fn author(author: &str) -> Self {
+        let (name, serial) = parts_of(author);
+        Self { credentials: Credentials::Author(name.into(), serial), counted: Counted::ForUser, ..Self::default() }
+    }
+
+    /// The name of that user.
+    #[must_use]
+    pub fn name_of_author(author: &str) -> &str {
+        parts_of(author).0
+    }
+
+    /// The same client for a further request.
+    #[must_use]
+    pub fn uncounted(self) -> Self {
+        Self { counted: if self.is_node() { Counted::ForAll } else { Counted::ForNone }, ..self }
     }
 
     /// The same client with this token, which may follow `Bearer`.
@@ -93,17 +119,27 @@ impl Caller {
     /// The same client for further steps of a request that was counted already, or that no rate may refuse.
     #[must_use]
     pub fn admitted(self) -> Self {
-        Self { is_admitted: true, ..self }
+        Self { counted: Counted::ForAll, ..self }
     }
 
-    /// Nodes, and the tasks of workflows, have no address. A refusal would fail work that was admitted already.
+    /// Whether a rate or a quota may refuse its next step.
     pub(crate) fn is_counted(&self) -> bool {
-        self.address.is_some() && !self.is_admitted
+        self.counted != Counted::ForAll
     }
 
     pub(crate) fn is_node(&self) -> bool {
         matches!(self.credentials, Credentials::Node)
     }
+}
+
+/// How an author is stored. A user without a serial number has only the name, as in earlier releases.
+pub(crate) fn author_text(name: &str, serial: u64) -> String {
+    if serial == 0 { name.to_owned() } else { format!("{name}\0{serial}") }
+}
+
+fn parts_of(author: &str) -> (&str, u64) {
+    let with_serial = author.rsplit_once('\0').and_then(|(name, serial)| Some((name, serial.parse().ok()?)));
+    with_serial.unwrap_or((author, 0))
 }
 
 /// Credentials never travel: only nodes send encoded calls, and they have checked them.

@@ -34,7 +34,7 @@ use quorate_node::keyspace::View;
 pub use browse::{BROWSE_LEVEL, History, HistoryRequest, LeasedRequest, Listing, Name, Names, NamesRequest, Selection};
 pub(crate) use browse::{HISTORY_BYTES_MAX, NAMES_BYTES_MAX};
 pub use caller::{Caller, Connection};
-pub(crate) use caller::{Credentials, Token};
+pub(crate) use caller::{Counted, Credentials, Token, author_text};
 pub use events::Events;
 pub(crate) use events::event_bytes;
 pub use maintenance::{Checksum, Maintenance};

@@ -25,6 +25,7 @@ use quorate_runtime::clock;
 use crate::cluster::Topology;
 use crate::error::Error;
 use crate::lock;
+use crate::request::Counted;
 use bucket::Bucket;
 
 /// A write counts as one more request for each so many bytes.
@@ -67,23 +68,25 @@ impl Tenants {
         self.has_limits.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn has_limited_users(&self) -> bool {
+    /// Whether some user has a rate, or is over a quota.
+    pub fn has_limited_users(&self) -> bool {
         self.has_limited_users.load(Ordering::Relaxed)
     }
 
-    /// Counts a request of `user` that concerns no keyspace, such as the start of an execution.
-    ///
-    /// # Errors
-    /// [`Error::OverRate`].
-    pub fn admit_user(&self, user: &str) -> Result<(), Error> {
-        if self.has_limits() { self.admit(Some(user), &Demand::default()) } else { Ok(()) }
+    pub(crate) fn check_quota(&self, user: &str) -> Result<(), Error> {
+        if lock(&self.limits).full.contains_key(user) {
+            self.over_quota.fetch_add(1, Ordering::Relaxed);
+            return Err(Error::UserOverQuota);
+        }
+        Ok(())
     }
 
-    /// Counts a request for its user and its keyspaces. A refused request counts for none of them.
-    pub(crate) fn admit(&self, user: Option<&str>, demand: &Demand) -> Result<(), Error> {
+    /// Counts a request for its user and its keyspaces. A refused request counts for none of them. One that is counted for its user
+    /// already adds only its bytes there.
+    pub(crate) fn admit(&self, user: Option<&str>, demand: &Demand, counted: Counted) -> Result<(), Error> {
         let Limits { names, keyspaces, users, full } = &mut *lock(&self.limits);
-        let counted = user.and_then(|user| full.get(user));
-        if counted.is_some_and(|counted| demand.growing.iter().any(|number| counted.contains(number))) {
+        let closed = user.and_then(|user| full.get(user));
+        if closed.is_some_and(|closed| demand.growing.iter().any(|number| closed.contains(number))) {
             self.over_quota.fetch_add(1, Ordering::Relaxed);
             return Err(Error::UserOverQuota);
         }
@@ -91,7 +94,8 @@ impl Tenants {
         named.sort_unstable();
         named.dedup();
         let now = clock::now();
-        let of_user = user.and_then(|name| Some(("user", name, users.get(name)?)));
+        let is_new = counted == Counted::ForNone;
+        let of_user = user.filter(|_| is_new).and_then(|name| Some(("user", name, users.get(name)?)));
         let of_keyspaces = named.iter().filter_map(|name| Some(("keyspace", name.as_str(), keyspaces.get(*name)?)));
         let longest = of_user.into_iter().chain(of_keyspaces).max_by_key(|(.., bucket)| bucket.wait(now));
         if let Some((kind, name, bucket)) = longest.filter(|(.., bucket)| !bucket.wait(now).is_zero()) {
@@ -101,7 +105,7 @@ impl Tenants {
         }
         let count = 1 + demand.written_bytes / BYTES_PER_REQUEST;
         if let Some(bucket) = user.and_then(|name| users.get_mut(name)) {
-            bucket.take(count, now);
+            bucket.take(count - usize::from(!is_new), now);
         }
         for name in named {
             keyspaces.get_mut(name).expect("a name is listed with its bucket").take(count, now);

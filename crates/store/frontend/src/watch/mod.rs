@@ -14,10 +14,11 @@ mod stream;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::BoxStream;
+use futures_util::stream::{BoxStream, StreamExt as _};
 use quorate_kv::Span;
 
-use crate::auth::Auth;
+use crate::access::Gate;
+use crate::auth::{Auth, Caller};
 use crate::cluster::{LeaderStatus, Topology};
 use crate::error::{Error, Pending};
 use crate::peers::Peers;
@@ -29,6 +30,7 @@ pub use stream::WatchStream;
 #[derive(Clone)]
 pub struct Watches {
     pub(crate) auth: Arc<Auth>,
+    pub(crate) gate: Arc<Gate>,
     pub(crate) topology: Arc<Topology>,
     pub(crate) leader: Arc<LeaderStatus>,
     pub(crate) stores: Arc<Stores>,
@@ -46,7 +48,22 @@ impl Watches {
     /// # Errors
     /// When the default keyspace does not answer.
     pub fn open<'a>(&self, call: &'a Call, requests: WatchRequests, listener: Listener) -> Pending<'a, WatchStream> {
+        let requests = if call.caller.is_node() { requests } else { self.paced(&call.caller, requests) };
         Box::pin(WatchStream::open(self.clone(), call, requests, listener))
+    }
+
+    fn paced(&self, caller: &Caller, requests: WatchRequests) -> WatchRequests {
+        let shared = Arc::new((Arc::clone(&self.gate), caller.clone().uncounted()));
+        let pace = move |request| {
+            let shared = Arc::clone(&shared);
+            async move {
+                if let Ok(WatchRequest::Create(spec)) = &request {
+                    shared.0.pace_watcher(&shared.1, &spec.span).await;
+                }
+                request
+            }
+        };
+        requests.then(pace).boxed()
     }
 
     /// The number of the keyspace in which `span` can be watched.

@@ -58,6 +58,7 @@ struct Status {
     unanswered: Vec<SilentNode>,
     alarms: BTreeSet<KeyspaceAlarm>,
     parked_executions: u64,
+    stuck_executions: u64,
     branches_in_doubt: usize,
     #[serde(flatten)]
     chains: Chains,
@@ -202,6 +203,7 @@ impl Status {
             unanswered: answers.unanswered.clone(),
             alarms,
             parked_executions: owns().map(|own| own.parked_executions).max().unwrap_or(0),
+            stuck_executions: owns().map(|own| own.stuck_executions).max().unwrap_or(0),
             branches_in_doubt: owns().map(|own| own.branches_in_doubt).max().unwrap_or(0),
             chains,
         }

@@ -31,6 +31,8 @@ pub(in crate::v1) struct OwnStatus {
     pub stores: BTreeMap<u32, StoreStatus>,
     /// Of the whole cluster, as far as this node knows.
     pub parked_executions: u64,
+    #[serde(default)]
+    pub stuck_executions: u64,
     pub branches_in_doubt: usize,
 }
 
@@ -82,6 +84,7 @@ impl Question for HowAreYou {
             chains: OwnRows::from(&list),
             stores,
             parked_executions: services.workflows().map_or(0, Workflows::parked_count),
+            stuck_executions: services.workflows().map_or(0, Workflows::stuck_count),
             branches_in_doubt: frontend.metrics.branches_in_doubt.load(Ordering::Relaxed),
         })
     }

@@ -19,13 +19,14 @@ mod translation;
 use bytes::Bytes;
 use http::request::Parts;
 use http::{Response, StatusCode};
+use quorate_etcd::decode::Allowance;
 use quorate_frontend::offload_message;
 use quorate_workflow_host::{DEFAULT_ACCOUNT, Exception, REQUEST_BYTES_MAX, Request, Workflows};
 use serde_json::{Map, Value, json};
 use tonic::body::Body;
 
 use super::error::Refused;
-use super::request::{Query, decoded, parse_json, read_body, text};
+use super::request::{Query, decoded, parse_json_within, read_body, text};
 use super::{Route, page};
 use crate::pages::{JSON, json_response, response};
 use crate::request_log::Asked;
@@ -140,7 +141,8 @@ pub(super) async fn answer(
     if !head.method.is_safe() {
         return Ok(response(StatusCode::OK, JSON, answer));
     }
-    let mut answer: Map<String, Value> = offload_message(move || parse_json(answer.as_bytes())).await??;
+    let mut answer: Map<String, Value> =
+        offload_message(move || parse_json_within(answer.as_bytes(), OF_ANSWERS)).await??;
     if let Some(Value::String(token)) = answer.shift_remove("nextToken") {
         answer.insert("next".to_owned(), page::next(head.uri.path(), &query, "after", token.as_bytes()).into());
     }
@@ -153,13 +155,17 @@ pub(super) async fn answer(
     Ok(response(StatusCode::OK, JSON, answer))
 }
 
+/// Inputs, outputs and definitions are JSON here, and not text. The densest input has a part for every two of its bytes.
+const OF_REQUESTS: Allowance = Allowance { parts: 131_072, bytes_per_part: 16 };
+const OF_ANSWERS: Allowance = Allowance { parts: 0, bytes_per_part: 1 };
+
 /// The account in the ARNs that names stand for.
 pub(super) fn account(services: &Services) -> &str {
     services.workflows().map_or(DEFAULT_ACCOUNT, Workflows::account)
 }
 
 fn members_in(body: &Bytes) -> Result<Map<String, Value>, Refused> {
-    if body.is_empty() { Ok(Map::new()) } else { parse_json(body) }
+    if body.is_empty() { Ok(Map::new()) } else { parse_json_within(body, OF_REQUESTS) }
 }
 
 async fn call(services: &Services, Operation { target, region, members }: Operation) -> Result<String, Exception> {
