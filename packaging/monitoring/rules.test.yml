@@ -33,6 +33,8 @@ tests:
       - { series: 'quorate_workflow_executions_parked{job="quorate-good", instance="a"}', values: 0+0x10 }
       - { series: 'quorate_workflow_executions_parked{job="quorate-bad", instance="a"}', values: 2+0x10 }
       - { series: 'quorate_workflow_executions_parked{job="quorate-bad", instance="b"}', values: 2+0x10 }
+      - { series: 'quorate_workflow_executions_stuck{job="quorate-good", instance="a"}', values: 0+0x10 }
+      - { series: 'quorate_workflow_executions_stuck{job="quorate-bad", instance="a"}', values: 1+0x10 }
       - { series: 'quorate_commit_branches_in_doubt{job="quorate-good", instance="a"}', values: 0+0x10 }
       - { series: 'quorate_commit_branches_in_doubt{job="quorate-bad", instance="a"}', values: 0+0x10 }
       - { series: 'quorate_commit_branches_in_doubt{job="quorate-bad", instance="b"}', values: 1+0x10 }
@@ -41,6 +43,7 @@ tests:
         eval_time: 10m
         exp_samples:
           - { labels: '{alertname="QuorateCompensationParked", job="quorate-bad"}', value: 1 }
+          - { labels: '{alertname="QuorateExecutionStuck", job="quorate-bad"}', value: 1 }
           - { labels: '{alertname="QuorateCommitNeedsPerson", job="quorate-bad"}', value: 1 }
   - interval: 1m
     input_series:

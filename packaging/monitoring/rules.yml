@@ -128,6 +128,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $value }} executions of {{ $labels.job }} are half undone and wait for a person. `quorate workflow list --status parked` says why, and what to do."
+      - alert: QuorateExecutionStuck
+        expr: max by (job) (quorate_workflow_executions_stuck{job=~"quorate.*"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} executions of {{ $labels.job }} make no progress. `quorate workflow list --status stuck` says what they wait for."
       - alert: QuorateCommitNeedsPerson
         expr: max by (job) (quorate_commit_branches_in_doubt{job=~"quorate.*"}) > 0
         for: 1m

@@ -55,6 +55,17 @@ def error_of(sdk: Sdk, action: str, **parameters: object) -> str:
     return str(failed.value)
 
 
+def test_bytes_that_a_task_has_read_are_written_unchanged(sdk, service):
+    item = {"binary": {"B": "/wCA"}, "text": {"B": "dGVzdA=="}, "like that text in base64": {"B": "test"}, "set": {"BS": ["/w==", "YQ=="]}}
+    service.replies.append(Reply(body=json.dumps({"Item": item}).encode()))
+    read = sdk("dynamodb:getItem", TableName="old", Key={})["Item"]
+    sdk("dynamodb:putItem", TableName="new", Item=read)
+    assert json.loads(service.requests[-1].body)["Item"] == item and read["set"] == {"Bs": [{"Base64": "/w=="}, "a"]}
+    service.replies.append(Reply(body=b"\x89PNG"))
+    sdk("s3:putObject", Bucket="new", Key="k", Body=sdk("s3:getObject", Bucket="old", Key="k")["Body"])
+    assert service.requests[-1].body == b"\x89PNG"
+
+
 def test_only_the_settings_choose_the_server(api, sdk, service):
     with Service() as other:
         sdk("sqs:sendMessage", QueueUrl=f"{other.url}/1/queue", MessageBody="m")

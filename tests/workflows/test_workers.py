@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import copy
+import dataclasses
+import datetime
 import json
 import threading
+import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from decimal import Decimal
 
 import pytest
 import quorate
 import quorate.aio
-from rig import PATIENCE_S, Cluster, until
+from rig import PATIENCE_S, Cluster, Process, until
 
 from .states import ARN, sequence, task
 
@@ -160,10 +165,47 @@ def test_tokens_work_in_both_protocols_and_a_report_may_be_repeated(api, client)
 
     for wrong in ({"reports": [{**report, "error": "E"}]}, {"reports": [{"taskToken": "t", "result": 1}]}, {"reports": [report] * 257}, {"maxTasks": 65}):
         assert exchange(**wrong)[0] == 400, wrong
-    worker = quorate.Worker(client)
-    worker.activity("missing")(print)
-    with pytest.raises(quorate.Refused, match="Activity Does Not Exist"):
-        worker.run()
+    assert exchange(activities=["missing"])[0] == 404
+    assert exchange(activities=["missing", "both"]) == (200, {"receipts": [], "tasks": [], "missing": [0]})
+
+
+@pytest.mark.parametrize("count", [1, 300])
+def test_a_worker_waits_for_activities_that_do_not_exist_yet(api, client, caplog, count):
+    worker, names = quorate.Worker(client), [f"late-{count}-{number}" for number in range(count)]
+    for name in names:
+        worker.activity(name)(lambda *_: "done")
+    with running(worker):
+        until("it warns", lambda: names[-1] in caplog.text)
+        execution = api.begin(api.create(f"late-{count}", sequence(task(names[-1])), names[-1]), "first")
+        assert api.ended(execution)["output"] == '"done"'
+
+
+def test_the_command_waits_for_its_activity(api, cluster, folder):
+    words = ["--endpoints", cluster.endpoints, "worker", "tardy", "--count", 1, "--", "echo", 1]
+    with Process(folder / "worker.log").spawn(cluster.binary, *words) as worker:
+        worker.says("does not exist yet")
+        assert api.ended(api.begin(api.create("tardy", sequence(task("tardy")), "tardy"), "first"))["output"] == "1"
+
+
+def test_numbers_keep_their_digits_and_common_types_are_results(api, client):
+    @dataclasses.dataclass
+    class Receipt:
+        id: uuid.UUID
+        day: datetime.date
+        total: Decimal
+        given: object
+
+    def bill(data, _):
+        assert type(data["rate"]) is float and data["total"] * 1.0 > 0
+        return Receipt(uuid.UUID(int=1), datetime.date(2027, 1, 2), Decimal(str(data["total"])) + Decimal("0.01"), copy.deepcopy(data))
+
+    given = '{"total":12345678901234567.89,"rate":0.1,"count":123456789012345678901}'
+    machine, worker = api.create("bill", sequence(task("bill")), "bill"), quorate.Worker(client)
+    worker.activity(bill)
+    with running(worker):
+        output = api.ended(api.call("StartExecution", stateMachineArn=machine, input=given)["executionArn"])["output"]
+    expected = {"id": str(uuid.UUID(int=1)), "day": "2027-01-02", "total": Decimal("12345678901234567.90"), "given": json.loads(given, parse_float=Decimal)}
+    assert json.loads(output, parse_float=Decimal) == expected
 
 
 def test_a_worker_outlives_its_node(api, client, cluster):

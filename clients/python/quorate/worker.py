@@ -9,7 +9,7 @@ While a request with reports is overdue, `Standby` keeps the tasks alive at othe
 | returns a value | succeeds | yes |
 | raises `Failure` | fails with that name | no, so it is not compensated |
 | raises anything else | fails with `Quorate.Unknown` | yes |
-| returns more than 256 KiB, or what is no JSON | fails with `Quorate.Worker.InvalidOutput` | yes |
+| returns more than 256 KiB, or what `payload` cannot write | fails with `Quorate.Worker.InvalidOutput` | yes |
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ import traceback
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar, overload
 
+from . import payload
 from .client import EXCHANGE_PATH, Client
 from .errors import Error, Unreachable, error_of, refusal
 from .node import ANSWER_WITHIN_S
@@ -37,6 +38,8 @@ from .standby import Standby
 POLL_WAIT_S = 2.0
 #: When a task gets its first heartbeat, how much earlier one is sent to share a request, and the pause after a request without an answer.
 CONFIRM_AFTER_S, EARLY_MAX_S, OUTAGE_PAUSE_S = 0.1, 0.05, 0.25
+#: The pause after a node has said that none of the activities exists.
+ABSENCE_PAUSE_S = 1.0
 #: How many requests with reports may be under way.
 REQUESTS_MAX = 2
 #: When such a request is overdue, in seconds.
@@ -112,6 +115,7 @@ class Worker:
         self._sent_at: list[float] = []
         self._is_stopping = False
         self._is_outage_told = False
+        self._is_absence_told = False
         self._refusal: Error | None = None
 
     @overload
@@ -137,9 +141,9 @@ class Worker:
         return register
 
     def run(self) -> None:
-        """Does tasks until `stop` is called, and waits out outages. On the main thread, the first SIGINT or SIGTERM stops it, too.
+        """Does tasks until `stop` is called, and waits out outages and missing activities. On the main thread, the first SIGINT or SIGTERM stops it, too.
 
-        Raises `Refused` if an activity does not exist or the user may not run it, after the tasks that had begun are finished.
+        Raises `Refused` if the user may not run an activity, after the tasks that had begun are finished.
         """
         if not self._functions:
             raise ValueError("give the worker an activity")
@@ -232,6 +236,7 @@ class Worker:
             answer = self._ask([report for *_, report in reports], activities, tasks_max)
             receipts, tasks = answer["receipts"], answer["tasks"]
             self._is_outage_told = False
+            self._tell_missing([activities[at] for at in answer.get("missing", [])])
         except Unreachable as error:
             if not self._is_outage_told:
                 log.warning("%s. Trying again", error)
@@ -258,9 +263,18 @@ class Worker:
         status, answer = self._client.request("POST", EXCHANGE_PATH, body, ANSWER_WITHIN_S + wait)
         if status >= 500 or (status == 200 and not (isinstance(answer, dict) and "tasks" in answer)):
             raise Unreachable(refusal(answer, status))
+        if status == 404 and not reports and "Activity Does Not Exist" in refusal(answer, status):
+            self._tell_missing(activities)
+            time.sleep(ABSENCE_PAUSE_S)
+            return {"receipts": [], "tasks": []}
         if status != 200:
             raise error_of(status, answer)
         return answer
+
+    def _tell_missing(self, activities: list[str]) -> None:
+        if activities and not self._is_absence_told:
+            self._is_absence_told = True
+            log.warning("waiting for activities that do not exist yet: %s", ", ".join(activities))
 
     def _on_receipt(self, it: _Open, is_result: bool, receipt: str) -> None:
         now = time.monotonic()
@@ -312,7 +326,7 @@ def name_of(function: object) -> str:
 def _result_of(it: _Open) -> dict[str, str]:
     """Calls a task's function, and returns the members of its report."""
     try:
-        value = it.function(json.loads(it.input), it.task)
+        value = it.function(payload.loads(it.input), it.task)
     except Failure as failure:
         return _failure(failure.error, failure.cause)
     except BaseException:  # also `SystemExit`, which would end only this thread
@@ -320,7 +334,7 @@ def _result_of(it: _Open) -> dict[str, str]:
             log.exception("the task %s has failed", it.task.operation_id)
         return _failure("Quorate.Unknown", traceback.format_exc()[-CAUSE_CHARS_MAX:])
     try:
-        output = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+        output = payload.dumps(value)
         size = len(output.encode())
     except (TypeError, ValueError, RecursionError) as error:
         return _failure("Quorate.Worker.InvalidOutput", error)

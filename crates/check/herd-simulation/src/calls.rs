@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use crate::faults::{Mishap, Way};
 use crate::machines::activity;
 use crate::node::{Anybody, Life, NODE_COUNT};
+use crate::progress::take_time;
 use crate::services::Request;
 use crate::workers;
 use crate::world::World;
@@ -90,8 +91,12 @@ impl Life {
         let failure =
             |error: &str, is_unknown| CallFailure { error: error.to_owned(), cause: String::new(), is_unknown };
         self.world.note(format_args!("node {} sends {request}", self.node));
+        self.world.state().on_sent(&request);
+        take_time(&request.arguments).await;
         let mishap = self.world.state().mishap(Way::Call, &request);
-        match (self.world.carry(mishap, move |state| state.serve(&request)).await, mishap) {
+        let answer = self.world.carry(mishap, move |state| state.serve(&request)).await;
+        self.go_on().await;
+        match (answer, mishap) {
             (Some(Some(result)), _) => Ok(result),
             (Some(None), _) => Err(failure("States.Http.StatusCode.402", false)),
             (None, Some(Mishap::Unsent)) => Err(failure(TURNED_AWAY[self.world.below(TURNED_AWAY.len())], false)),
@@ -114,15 +119,15 @@ impl Life {
 pub fn start_workers(world: &Arc<World>) {
     for node in 0..NODE_COUNT {
         if world.one_in(2) {
-            tokio::spawn(poll(Arc::clone(world), node));
+            tokio::spawn(poll(Arc::clone(world), node, activity()));
         } else {
             tokio::spawn(workers::run(Arc::clone(world)));
         }
     }
 }
 
-async fn poll(world: Arc<World>, node: usize) {
-    let request = json!({"activityArn": activity()});
+pub async fn poll(world: Arc<World>, node: usize, activity: String) {
+    let request = json!({"activityArn": activity});
     loop {
         match world.ask_node(node, "GetActivityTask", &request, Anybody::default()).await {
             Some(Ok(task)) if task["taskToken"].is_string() => drop(tokio::spawn(work(Arc::clone(&world), task))),
@@ -134,7 +139,7 @@ async fn poll(world: Arc<World>, node: usize) {
 async fn work(world: Arc<World>, task: Value) {
     world.state().on_delivery(&task);
     if let Some((operation, answer)) = perform(&world, &task).await {
-        world.ask(operation, &answer).await;
+        while world.ask(operation, &answer).await.is_none() && world.state().faults.is_gentle {}
     }
 }
 
@@ -147,6 +152,7 @@ pub async fn perform(world: &Arc<World>, task: &Value) -> Option<(&'static str, 
         attempt: token[TOKEN_PREFIX_DIGITS..].parse().expect("a token ends with the id of its task"),
         arguments: serde_json::from_str(input).expect("the input of a task is JSON"),
     };
+    take_time(&request.arguments).await;
     let mishap = world.state().mishap(Way::Call, &request);
     Some(match world.carry(mishap, move |state| state.serve(&request)).await? {
         Some(result) => ("SendTaskSuccess", json!({"taskToken": token, "output": result.to_string()})),

@@ -16,10 +16,13 @@ use crate::world::{State, World};
 pub const FAULTY_TIME: Duration = Duration::from_secs(20);
 /// The longest that a request or an answer is late, in milliseconds.
 pub const LATE_MS_MAX: u64 = 4_000;
+/// The longest stall, which is above the timeouts of most tasks.
+const STALL_MS_MAX: u64 = 14_000;
 /// How far a clock jumps.
 const JUMPS_MS: [i64; 4] = [2_000, 20_000, 3_600_000, 86_400_000];
 
-const EVENTS: [Event; 4] = [Event::Crash, Event::CutOff, Event::NewHead, Event::ClockJump];
+const EVENTS: [Event; 6] =
+    [Event::Crash, Event::CutOff, Event::NewHead, Event::ClockJump, Event::Stall, Event::PlannedStop];
 /// Each with the name under which it is counted.
 const MISHAPS: [(Mishap, &str); 7] = [
     (Mishap::Unsent, "unsent"),
@@ -43,6 +46,10 @@ pub struct Faults {
     pub are_active: bool,
     /// Whether the cluster is still at the feature level of the previous release.
     pub is_before_upgrade: bool,
+    /// Whether it was at first.
+    pub has_upgrade: bool,
+    /// Whether there are only planned stops, or only stalls of all nodes at once. No workflow should notice either.
+    pub is_gentle: bool,
     /// When the last fault was over.
     pub ceased: Option<Duration>,
 }
@@ -53,6 +60,8 @@ enum Event {
     CutOff,
     NewHead,
     ClockJump,
+    Stall,
+    PlannedStop,
 }
 
 /// Where a request goes.
@@ -83,7 +92,9 @@ impl Faults {
         let quiet = Self::default();
         let mut mishaps: Vec<_> = MISHAPS.into_iter().filter(|_| draw.below(3) > 0).collect();
         mishaps.push(*draw.pick(&MISHAPS));
-        match draw.below(8) {
+        let faults = match draw.below(10) {
+            8 => Self { events: vec![Event::Stall], is_gentle: true, ..quiet },
+            9 => Self { events: vec![Event::PlannedStop], is_gentle: true, ..quiet },
             0 => Self { events: vec![Event::ClockJump], ..quiet },
             1 => {
                 // Two heads make the same call, and only one of them reaches the service.
@@ -104,7 +115,12 @@ impl Faults {
                     ..quiet
                 }
             }
-        }
+        };
+        Self { has_upgrade: faults.is_before_upgrade, ..faults }
+    }
+
+    pub fn has_only_planned_stops(&self) -> bool {
+        self.is_gentle && self.events == [Event::PlannedStop]
     }
 
     pub fn has_jumps(&self) -> bool {
@@ -228,6 +244,8 @@ async fn repeat(world: Arc<World>, event: Event) {
                 world.move_head(world.below(count), node);
             }
             Event::ClockJump => jump(&world, node).await,
+            Event::Stall => stall(&world, node).await,
+            Event::PlannedStop => restart(&world, node).await,
         }
     }
 }
@@ -235,13 +253,37 @@ async fn repeat(world: Arc<World>, event: Event) {
 async fn crash(world: &Arc<World>, node: usize) {
     let victims = if world.one_in(8) { 0..NODE_COUNT } else { node..node + 1 };
     for victim in victims.clone() {
-        world.crash_node(victim);
+        world.end_node(victim, "crashes");
     }
     world.replace_as_head(node);
     sleep(world.millis(50..3_000)).await;
     for victim in victims {
         world.start_node(victim);
     }
+}
+
+/// The node hands over its shards, finishes its calls, and ends.
+async fn restart(world: &Arc<World>, node: usize) {
+    world.replace_as_head(node);
+    world.stop_node(node).await;
+    sleep(world.millis(50..3_000)).await;
+    world.start_node(node);
+}
+
+/// One node stands still and is replaced, or all do, as on one machine that is moved.
+async fn stall(world: &Arc<World>, node: usize) {
+    let hits_all = world.state().faults.is_gentle || world.one_in(3);
+    let (nodes, length) = (if hits_all { 0..NODE_COUNT } else { node..node + 1 }, world.millis(200..STALL_MS_MAX));
+    let set = |is_stalled| world.state().nodes[nodes.clone()].iter_mut().for_each(|node| node.is_stalled = is_stalled);
+    world.state().log.fault("stalls", format_args!("nodes {nodes:?} for {length:?}"));
+    set(true);
+    if !hits_all {
+        world.replace_as_head(node);
+    }
+    sleep(length).await;
+    set(false);
+    world.note("the stall is over");
+    world.resumed.notify_waiters();
 }
 
 /// The node reaches services and workers, but no shard. It takes itself for a head until it is back.

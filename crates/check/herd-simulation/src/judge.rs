@@ -8,20 +8,23 @@
 //! | each visit to a task has at most one effect, and each effect at most one undo | an effect or an undo happens |
 //! | no child runs after its parent has ended or has reported its compensation complete | either takes a step |
 //! | a map run counts as succeeded exactly the children that have | its execution ends |
-//! | a compensation parks only after a failed undo, if the definition says so, or on request | it parks |
+//! | a compensation parks only after a failed undo, if the definition says so, on request, or past its pivot | it parks |
+//! | an execution past its pivot ends only with success, at a `Fail` state, or because a person who knew of the pivot has asked | it ends |
 //! | everything ends, and no lock or resource stays taken | the history ends |
 //!
 //! A child has undone its own effects by the first row. So when a parent has ended, the steps of all its descendants are settled.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use quorate_herd::Record;
 use quorate_states_language::execution::{Description, Status};
 use serde_json::Value;
 
 use crate::Guarantee;
-use crate::machines::{ASKS, GIVES_UP, KEEPS};
+use crate::machines::{ASKS, GIVES_UP, KEEPS, PIVOT};
 use crate::people::Intervention;
+use crate::progress::STEADY;
 use crate::services::{Effect, Kind};
 use crate::timers::TICK;
 use crate::world::State;
@@ -56,6 +59,12 @@ struct Execution {
     last_task: String,
     /// The requests that may yet take effect, since their answer was lost.
     wishes: BTreeMap<Intervention, u32>,
+    /// When it took its last step.
+    stepped: Duration,
+    /// Whether its compensation has asked for the outcome of a pivot, and it has not gone on since.
+    has_resolved_pivot: bool,
+    /// Whether a person has let it end after it was parked past its pivot.
+    is_released: bool,
 }
 
 /// An event of a history: its type, and the name of the state that it enters.
@@ -72,6 +81,11 @@ impl Judge {
 
     pub fn parked(&self) -> Vec<String> {
         self.arns(Execution::is_parked)
+    }
+
+    /// The executions whose last step was before this time, and that wait for no call, timer, child or person.
+    pub fn silent_since(&self, time: Duration) -> Vec<String> {
+        self.arns(|it| it.status == Status::Running && !it.is_busy && !it.is_parked() && it.stepped < time)
     }
 
     /// The name of some execution that has work left.
@@ -119,11 +133,29 @@ impl Execution {
             visits: BTreeMap::new(),
             last_task: String::new(),
             wishes: BTreeMap::new(),
+            stepped: Duration::ZERO,
+            has_resolved_pivot: false,
+            is_released: false,
         }
     }
 
     fn is_parked(&self) -> bool {
         self.compensation["status"] == "PARKED"
+    }
+
+    /// Returns whether it has left a pivot with the result of a resolution.
+    fn follow_pivot(&mut self, events: &[Event]) -> bool {
+        let mut has_gone_on = false;
+        for (kind, name) in events {
+            if name.ends_with(&format!("{PIVOT} (resolution)")) {
+                self.has_resolved_pivot = true;
+            } else if *kind == "TaskStateExited" && name.ends_with(PIVOT) {
+                has_gone_on |= std::mem::take(&mut self.has_resolved_pivot);
+            } else if *kind == "ExecutionRedriven" {
+                self.has_resolved_pivot = false;
+            }
+        }
+        has_gone_on
     }
 
     fn is_over(&self) -> bool {
@@ -160,6 +192,13 @@ impl State {
         let old_status = std::mem::replace(&mut execution.status, described.status);
         let before = std::mem::replace(&mut execution.compensation, described.compensation.unwrap_or_default());
         execution.is_busy = !agenda.calls.is_empty() || agenda.due.is_some();
+        execution.stepped = self.log.elapsed();
+        let is_redriven = events.iter().any(|(kind, _)| *kind == "ExecutionRedriven");
+        let was_half_done = was_parked && operations(&before).next().is_none();
+        execution.is_released = !is_redriven && (execution.is_released || was_half_done && !execution.is_parked());
+        if execution.follow_pivot(&events) {
+            self.log.reach("went on past the pivot");
+        }
         for (_, name) in events.iter().filter(|(kind, _)| *kind == "TaskStateEntered") {
             *execution.visits.entry((*name).to_owned()).or_default() += 1;
             execution.last_task = (*name).to_owned();
@@ -170,7 +209,10 @@ impl State {
         if events.iter().any(|(_, name)| name.ends_with("(skipped)")) {
             self.on_skipped(arn, &before);
         }
-        if events.iter().any(|(kind, _)| *kind == "ExecutionRedriven") {
+        if described.start.machine_name == STEADY {
+            self.judge_steady(arn, &events, described.status);
+        }
+        if is_redriven {
             self.on_redriven(arn, old_status);
         }
         if parks {
@@ -181,7 +223,42 @@ impl State {
         self.judge_family(arn, has_run);
         if old_status == Status::Running && described.status != Status::Running {
             self.on_ended(arn);
+            self.judge_pivot(arn, described.error.as_deref());
             self.judge_counts(arn, record);
+        }
+    }
+
+    fn judge_steady(&mut self, arn: &str, events: &[Event], status: Status) {
+        let step = self.judge.execution(arn).last_task.clone();
+        for _ in events.iter().filter(|(kind, _)| *kind == "TaskStarted") {
+            self.on_steady_start(&step);
+        }
+        if status != Status::Running {
+            self.on_steady_end(status);
+        }
+    }
+
+    fn is_past_pivot(&self, arn: &str) -> bool {
+        self.effects_of(arn).any(|(_, effect)| effect.kind == Kind::Pivot)
+    }
+
+    /// An execution has ended with this error.
+    fn judge_pivot(&mut self, arn: &str, error: Option<&str>) {
+        let execution = &self.judge.executions[arn];
+        let was_asked = self
+            .judge
+            .wishes
+            .keys()
+            .any(|(other, wish)| other == arn && matches!(wish, Intervention::Stop | Intervention::Skip));
+        let is_chosen = error == Some("Planned") || execution.status == Status::Aborted && was_asked;
+        let may_end = execution.status == Status::Succeeded
+            || execution.keeps
+            || execution.is_old
+            || execution.is_released && was_asked
+            || is_chosen && !execution.has_resolved_pivot;
+        if self.is_past_pivot(arn) && !may_end {
+            let reason = format!("{} is {} past its pivot", execution.name, execution.status.name());
+            self.log.refute(Guarantee::Pivot, reason);
         }
     }
 
@@ -312,9 +389,7 @@ impl State {
 
     fn confirms(&self, arn: &str) -> bool {
         let execution = &self.judge.executions[arn];
-        execution.keeps
-            || execution.status == Status::Succeeded
-            || self.effects_of(arn).any(|(_, effect)| effect.kind == Kind::Pivot)
+        execution.keeps || execution.status == Status::Succeeded || self.is_past_pivot(arn)
     }
 
     fn effects_of<'a>(&'a self, arn: &'a str) -> impl Iterator<Item = (&'a String, &'a Effect)> {
@@ -339,6 +414,7 @@ impl State {
     }
 
     fn judge_parking(&mut self, arn: &str, events: &[Event]) {
+        let is_past_pivot = self.is_past_pivot(arn);
         let execution = self.judge.execution(arn);
         let has_failed = |(kind, _): &Event| kind.ends_with("Failed") || kind.ends_with("TimedOut");
         let asks = |operation: &Value| {
@@ -349,6 +425,8 @@ impl State {
             self.log.reach("parked after a failed undo");
         } else if operations(&execution.compensation).any(asks) {
             self.log.reach("parked as defined");
+        } else if is_past_pivot && operations(&execution.compensation).next().is_none() {
+            self.log.reach("parked past the pivot");
         } else if self.judge.is_wished(Intervention::Park, arn) {
             self.log.reach("parked on request");
         } else {

@@ -10,7 +10,7 @@
 //! | `people` | starts, stops, parks, skips and redrives executions |
 //! | `growth` | adds shards; the claims about names |
 //! | `faults` | what goes wrong, and when |
-//! | `judge`, `timers`, `lists`, `parts` | the claims |
+//! | `judge`, `progress`, `timers`, `lists`, `parts` | the claims |
 //! | `world`, `scheduler` | what all of these share; the one thread on which they take turns |
 //!
 //! Rejected: hosting Herd in `check/simulate`, which runs processes. Herd is asynchronous code, and its races between tasks are what is
@@ -26,6 +26,7 @@ mod machines;
 mod node;
 mod parts;
 mod people;
+mod progress;
 mod scheduler;
 mod services;
 mod store;
@@ -53,7 +54,7 @@ const AFTERMATH: Duration = Duration::from_secs(8);
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What must happen in some history, since the claims would otherwise hold for no good reason.
-const SOMETIMES: [&str; 19] = [
+const SOMETIMES: [&str; 23] = [
     "succeeded",
     "failed",
     "aborted",
@@ -63,6 +64,10 @@ const SOMETIMES: [&str; 19] = [
     "child aborted",
     "parked on request",
     "parked after a failed undo",
+    "parked past the pivot",
+    "went on past the pivot",
+    "stuck",
+    "a call repeated",
     "skipped",
     "redriven",
     "results written",
@@ -84,6 +89,12 @@ pub enum Guarantee {
     Children,
     /// Nothing parks without a failed undo, a definition that asks for it, or a request.
     Parking,
+    /// A saga past its pivot reaches its end or is parked, unless somebody stops it.
+    Pivot,
+    /// Nothing waits for ever without being listed.
+    Listing,
+    /// A stall or a planned stop fails no execution, a planned stop repeats no call, and the history shows each repetition.
+    Patience,
     /// When faults cease, everything ends and releases what it holds.
     Ending,
     /// A jump of a clock delays a timer or a schedule by no more than its length.
@@ -115,6 +126,9 @@ impl fmt::Display for Flaw {
             Guarantee::Steps => "every completed step is either confirmed or undone exactly once",
             Guarantee::Children => "no child outlives its parent",
             Guarantee::Parking => "nothing parks without a reason",
+            Guarantee::Pivot => "a saga past its pivot reaches its end or is parked",
+            Guarantee::Listing => "nothing waits for ever without being listed",
+            Guarantee::Patience => "trouble of the engine is no error of a workflow",
             Guarantee::Ending => "when faults cease, everything ends",
             Guarantee::Timers => "a jump of a clock costs no more than its length",
             Guarantee::Workers => "each task reaches a worker, and stays with the one that confirms it",
@@ -136,6 +150,10 @@ pub enum Mutant {
     LeavesChildren,
     /// The engine takes the wall clock for a steady one, and waits for whatever time it has stored, as at feature level 6.
     TrustsWallClock,
+    /// No execution is ever listed as stuck.
+    ListsNothingStuck,
+    /// A node that is told to stop drops its calls.
+    StopsAtOnce,
     /// A start does not look at the fence of its shard.
     IgnoresFences,
     /// A step that changes the status leaves the former key in the index by status.
@@ -297,8 +315,10 @@ async fn live(world: Arc<World>) {
         timers::probe(&world),
         growth::add_shards(&world),
         lists::browse(&world),
-        workers::keep_busy(&world)
+        workers::keep_busy(&world),
+        progress::start(&world)
     );
+    progress::attend_to_stuck(&world).await;
     let limit = world.elapsed() + ENDING_TIME_MAX;
     // A late request may start an execution after all others have ended.
     for pause in [AFTERMATH, Duration::ZERO] {

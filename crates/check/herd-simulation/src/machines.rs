@@ -15,6 +15,8 @@ pub const KEEPS: &str = "-keeps";
 pub const GIVES_UP: &str = "-gives-up";
 /// Ends the name of a step whose unknown outcome is left to a person.
 pub const ASKS: &str = "-asks";
+/// Ends the name of a pivot.
+pub const PIVOT: &str = "-pivot";
 /// The one resource that operations affect.
 pub const RESOURCE: &str = "account";
 
@@ -22,7 +24,7 @@ pub const RESOURCE: &str = "account";
 const DEPTHS: [u32; 3] = [2, 1, 1];
 /// A long list in the input of the outermost machine.
 const MANY: &str = "$.many";
-const HTTP: &str = "arn:aws:states:::http:invoke";
+pub const HTTP: &str = "arn:aws:states:::http:invoke";
 
 pub fn activity() -> String {
     format!("{HOME}:activity:work")
@@ -163,7 +165,10 @@ impl Generator<'_> {
         };
         self.has_pivot |= kind == "pivot";
         match kind {
-            "pivot" => task["Pivot"] = json!(true),
+            "pivot" => {
+                name.push_str(PIVOT);
+                task["Pivot"] = json!(true);
+            }
             "undoable" => task["Compensate"] = self.compensate(name),
             _ => {}
         }

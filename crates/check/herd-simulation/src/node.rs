@@ -1,11 +1,12 @@
 //! A node: the engine and its API on a simulated cluster. A crash drops all that the node has in memory.
 
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use quorate_checker::simulate::Draw;
-use quorate_herd::time::sleep;
+use quorate_herd::time::{sleep, timeout};
 use quorate_herd::{Cluster, Error, FIRST_SHARD, Herd, Invocation, Store};
 use quorate_states_language::execution::{CallFailure, Execution};
 use quorate_states_language::time::Millis;
@@ -29,6 +30,7 @@ const SKEW_MS_MAX: u64 = 50;
 /// The last feature level at which records have their first version.
 const OLD_LEVEL: u32 = 6;
 const RETENTION: Duration = Duration::from_secs(90 * 86_400);
+const STOP_GRACE: Duration = Duration::from_secs(25);
 /// How late a node hears of a new store, in milliseconds.
 const NEWS_MS_MAX: u64 = 800;
 /// How often a client sends a request that gets no answer, or an error of the server.
@@ -40,6 +42,8 @@ pub struct Node {
     /// How often it has crashed.
     life: u64,
     pub is_cut_off: bool,
+    /// It takes no answer and sends nothing, and its engine stands still.
+    pub is_stalled: bool,
     skew_ms: u64,
     pub jump_ms: i64,
     /// The shards whose head it takes itself for.
@@ -69,20 +73,24 @@ pub struct Anybody {
 impl Node {
     pub fn draw(draw: &mut Draw) -> Self {
         let skew_ms = draw.below(SKEW_MS_MAX);
-        Self { process: None, life: 0, is_cut_off: false, skew_ms, jump_ms: 0, leads: [false; SHARD_COUNT] }
+        let leads = [false; SHARD_COUNT];
+        Self { process: None, life: 0, is_cut_off: false, is_stalled: false, skew_ms, jump_ms: 0, leads }
     }
 }
 
 impl World {
     pub fn start_node(self: &Arc<Self>, node: usize) {
+        if self.state().nodes[node].process.is_some() {
+            return; // another fault has started it
+        }
         let life = Life { world: Arc::clone(self), node, number: self.state().nodes[node].life };
         let herd = Herd::new(Arc::new(life.clone()), None, RETENTION);
-        herd.set_tasks(Arc::new(life));
+        herd.set_tasks(Arc::new(life.clone()));
         let api = Api::new(herd.clone());
         let background = api.clone();
         let mut tasks = JoinSet::new();
         let engine = herd.clone();
-        tasks.spawn(async move { engine.run().await });
+        tasks.spawn(async move { life.unless_stalled(engine.run()).await });
         tasks.spawn(async move { background.run().await });
         {
             let mut state = self.state();
@@ -95,9 +103,19 @@ impl World {
         self.tell_heads(node);
     }
 
-    pub fn crash_node(&self, index: usize) {
+    /// Lets a node finish its calls, as after it has handed over its shards.
+    pub async fn stop_node(&self, index: usize) {
+        let herd = self.state().nodes[index].process.as_ref().map(|process| process.herd.clone());
+        if let Some(herd) = herd.filter(|_| !matches!(self.settings.mutant, Some(Mutant::StopsAtOnce))) {
+            timeout(STOP_GRACE, herd.finish_calls()).await;
+        }
+        self.end_node(index, "planned stops");
+    }
+
+    /// `kind` is the fault under which that is counted.
+    pub fn end_node(&self, index: usize, kind: &'static str) {
         let mut state = self.state();
-        state.log.fault("crashes", format_args!("node {index}"));
+        state.log.fault(kind, format_args!("node {index}"));
         let node = &mut state.nodes[index];
         node.life += 1;
         node.leads = [false; SHARD_COUNT];
@@ -168,8 +186,26 @@ impl World {
 }
 
 impl Life {
-    /// Never returns after the node's crash. So a task that the engine has detached does nothing more.
+    /// Runs a future only while the node is not stalled.
+    async fn unless_stalled(&self, mut future: BoxFuture<'_, ()>) {
+        loop {
+            self.go_on().await;
+            let is_stalled = || self.world.state().nodes[self.node].is_stalled;
+            let until_stalled = std::future::poll_fn(|context| match is_stalled() {
+                true => Poll::Ready(true),
+                false => future.as_mut().poll(context).map(|()| false),
+            });
+            if !until_stalled.await {
+                return;
+            }
+        }
+    }
+
+    /// Waits for the end of a stall. Never returns after the node's crash, so a task that the engine has detached does nothing more.
     pub async fn go_on(&self) {
+        while self.world.state().nodes[self.node].is_stalled {
+            self.world.resumed.notified().await;
+        }
         let is_over = self.world.state().nodes[self.node].life != self.number;
         if is_over {
             std::future::pending().await
@@ -217,6 +253,13 @@ impl Cluster for Life {
         match self.world.settings.mutant {
             Some(Mutant::TrustsWallClock) => self.now(),
             _ => self.world.elapsed().as_millis() as u64,
+        }
+    }
+
+    fn stuck_after(&self) -> Duration {
+        match self.world.settings.mutant {
+            Some(Mutant::ListsNothingStuck) => Duration::MAX,
+            _ => crate::progress::STUCK_AFTER,
         }
     }
 

@@ -14,6 +14,7 @@ use crate::growth::Homes;
 use crate::judge::Judge;
 use crate::lists::Listed;
 use crate::node::{NODE_COUNT, Node};
+use crate::progress::Calls;
 use crate::services::Services;
 use crate::store::{FIRST_SHARD_COUNT, SHARD_COUNT, Shard};
 use crate::timers::Timers;
@@ -26,6 +27,8 @@ pub struct World {
     state: Mutex<State>,
     /// Told when a node has learned who the head of a shard is.
     pub heads: Notify,
+    /// Told when a stall ends.
+    pub resumed: Notify,
     /// Told when a store is created.
     pub created: Notify,
     /// Told when a lock is released.
@@ -41,6 +44,7 @@ pub struct State {
     pub judge: Judge,
     pub deliveries: Deliveries,
     pub timers: Timers,
+    pub steady: Calls,
     pub homes: Homes,
     /// How many shards have a store.
     pub store_count: usize,
@@ -70,6 +74,7 @@ impl World {
             judge: Judge::default(),
             deliveries: Deliveries::default(),
             timers: Timers::default(),
+            steady: Calls::default(),
             homes: Homes::default(),
             store_count: FIRST_SHARD_COUNT,
             listed: Listed::default(),
@@ -81,6 +86,7 @@ impl World {
             begun,
             state: Mutex::new(state),
             heads: Notify::new(),
+            resumed: Notify::new(),
             created: Notify::new(),
             unlocked: Notify::new(),
         }

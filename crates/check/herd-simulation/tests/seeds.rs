@@ -83,6 +83,26 @@ fn an_undo_after_the_pivot_is_refuted() {
 }
 
 #[test]
+fn a_saga_that_ends_past_its_pivot_is_refuted() {
+    assert_refuted(Guarantee::Pivot, Mutant::Interpreter(|execution| execution.breaking(Rule::EndsAfterPivot)));
+}
+
+#[test]
+fn a_wait_that_is_not_listed_is_refuted() {
+    assert_refuted(Guarantee::Listing, Mutant::ListsNothingStuck);
+}
+
+#[test]
+fn a_stop_that_drops_its_calls_is_refuted() {
+    assert_refuted(Guarantee::Patience, Mutant::StopsAtOnce);
+}
+
+#[test]
+fn a_timeout_that_counts_a_stall_is_refuted() {
+    assert_refuted(Guarantee::Patience, Mutant::Interpreter(|execution| execution.breaking(Rule::CountsOutages)));
+}
+
+#[test]
 fn an_undo_that_is_not_retried_is_refuted() {
     assert_refuted(Guarantee::Ending, Mutant::Interpreter(|execution| execution.breaking(Rule::NeverRetriesUndo)));
 }

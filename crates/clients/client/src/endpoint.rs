@@ -4,16 +4,29 @@
 pub const ENDPOINTS_VARIABLE: &str = "QUORATE_ENDPOINTS";
 /// The nodes of `quorate dev`.
 pub const DEFAULT_ENDPOINTS: &str = "127.0.0.1:2379,127.0.0.1:22379,127.0.0.1:32379";
+const DEFAULT_PORT: u16 = 2379;
 
-/// Each endpoint as `host:port`. A text may have several endpoints with commas between. Spaces, slashes at the end and `http://` in any
+/// Each endpoint as `host:port`, by default with the port 2379. A text may have several endpoints with commas between. Spaces, slashes at the end and `http://` in any
 /// case are ignored. `https://` stays. So does any other scheme: it is refused when it is asked, and does not affect the others.
 pub fn endpoints<S: AsRef<str>>(texts: impl IntoIterator<Item = S>) -> Vec<String> {
     let mut found = Vec::new();
     for text in texts {
         let hosts = text.as_ref().split(',').map(host).filter(|host| !host.is_empty());
-        found.extend(hosts.map(str::to_owned));
+        found.extend(hosts.map(with_port));
     }
     found
+}
+
+/// A host without a port has etcd's.
+fn with_port(endpoint: &str) -> String {
+    let (scheme, host) = endpoint.split_at(endpoint.find("://").map_or(0, |at| at + "://".len()));
+    if host.parse::<std::net::Ipv6Addr>().is_ok() {
+        format!("{scheme}[{host}]:{DEFAULT_PORT}")
+    } else if host.ends_with(']') || !host.is_empty() && !host.contains([':', '/']) {
+        format!("{endpoint}:{DEFAULT_PORT}")
+    } else {
+        endpoint.to_owned()
+    }
 }
 
 /// One endpoint as `host:port`.

@@ -32,6 +32,7 @@ impl FromStr for Severity {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        let text = if text == "warn" { Self::Warning.name() } else { text }; // as the log calls it
         let found = [Self::Info, Self::Warning, Self::Error].into_iter().find(|severity| severity.name() == text);
         found.ok_or_else(|| format!("a severity is `info`, `warning` or `error`, not {text:?}"))
     }
@@ -112,6 +113,7 @@ kinds! {
     ClusterRebalancing "cluster.rebalancing" Info;
     ClusterVoters "cluster.voters" Info;
     CompensationParked "compensation.parked" Error;
+    ExecutionStuck "execution.stuck" Warning;
     CommitReported "commit.reported" Error;
     CommitResolved "commit.resolved" Info;
     TargetEjected "target.ejected" Warning;

@@ -25,7 +25,7 @@
 //! | 12    | zones of nodes in the `_system` log, weights and pins of keyspaces, and shifts |
 //! | 13    | roles of nodes; rates of requests, quotas of users, and the sizes of keyspaces |
 //! | 14    | a new keyspace avoids nodes that are down |
-//! | 15    | links that go around a broken path; the condition of a node in its requests for leases; the picture of troubles; a lead that is handed over |
+//! | 15    | links that go around a broken path; the condition of a node in its requests for leases; the picture of troubles; a lead that is handed over; the serial numbers of users; the fourth version of executions |
 //! |       | a default keyspace of the kind `consensus`: its founding, reports of its voters, takeovers and expiries of leases |
 //! |       | nodes forward renewals of leases, alarms, checksums, compactions of keyspaces and reads of versions |
 //! |       | a removal can be taken back; the copies that restored keyspaces had |

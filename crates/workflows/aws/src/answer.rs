@@ -10,7 +10,7 @@ use http::{HeaderMap, Response};
 use quorate_states_language::json;
 use serde_json::{Map, Value, json};
 
-use crate::datum::number;
+use crate::datum::{BASE64, number};
 use crate::error::{request_id, request_id_in};
 use crate::table::{Member, Operation, Place, Protocol, Shape};
 use crate::timestamp::{TimeFormat, Timestamp};
@@ -95,7 +95,7 @@ pub(crate) fn read(operation: Operation, names: Names, answer: Response<Bytes>) 
     let payload = members.iter().find(|member| member.place == Place::Payload);
     let is_raw = |member: &Member| matches!(operation.shape(member), Shape::String | Shape::Blob | Shape::Stream);
     let mut result = match payload {
-        Some(member) if is_raw(member) => reader.only(member, Some(String::from_utf8_lossy(body).into())),
+        Some(member) if is_raw(member) => reader.only(member, Some(bytes(body))),
         _ if body.trim_ascii().is_empty() => Map::new(),
         _ if matches!(operation.model.protocol, Protocol::Json | Protocol::RestJson) => {
             let value = json::parse(&String::from_utf8_lossy(body)).map_err(unreadable)?;
@@ -225,7 +225,7 @@ impl Reader {
                 Names::Sdk => time.text(TimeFormat::Iso).into(),
                 Names::Wire | Names::Pascal => time.milliseconds().into(),
             }),
-            Shape::Blob | Shape::Stream if self.names == Names::Sdk => Some(decoded(text).into()),
+            Shape::Blob | Shape::Stream if self.names == Names::Sdk => STANDARD.decode(text).ok().map(|it| bytes(&it)),
             _ => None,
         };
         value.unwrap_or_else(|| text.into())
@@ -243,6 +243,11 @@ impl Reader {
         }
         members.into()
     }
+}
+
+/// The text of some bytes. Those that are no text get a form that no text has, so that a later task can send the same bytes.
+fn bytes(bytes: &[u8]) -> Value {
+    str::from_utf8(bytes).map_or_else(|_| json!({BASE64: STANDARD.encode(bytes)}), Value::from)
 }
 
 /// The text that base64 stands for. Bytes that are no text stay in base64, so that none is lost.

@@ -7,6 +7,7 @@
 //! | timestamp | ISO 8601, or seconds since 1970 |
 //! | blob | a string as [`Names`] says, or any other value as its JSON |
 //! | stream | with [`Names::Sdk`] the JSON of any value, so a string keeps its quotes, as on AWS |
+//! | blob, stream | `{"Base64": …}` for any bytes |
 //!
 //! A member that is `null` is absent. The service reports what is missing or out of range, with the error that definitions expect.
 
@@ -18,6 +19,9 @@ use serde_json::{Number, Value};
 use crate::table::{Member, Operation, Place, Shape, nearest};
 use crate::timestamp::{TimeFormat, Timestamp};
 use crate::{Error, Names};
+
+/// The only member of an object that stands for bytes.
+pub(crate) const BASE64: &str = "Base64";
 
 /// The members of a structure that have a value.
 pub(crate) type Fields<'v> = Vec<(&'static Member, Datum<'v>)>;
@@ -90,6 +94,10 @@ impl Checker {
             Shape::Timestamp => {
                 Datum::Time(Timestamp::parse(&text()).ok_or_else(|| expected("a time like 2027-01-15T08:00:00Z"))?)
             }
+            Shape::Blob | Shape::Stream if base64_in(value).is_some() => {
+                let bytes = base64_in(value).and_then(|base64| STANDARD.decode(base64).ok());
+                Datum::Blob(bytes.ok_or_else(|| expected("base64"))?)
+            }
             Shape::Stream if self.names == Names::Sdk => Datum::Blob(json::text(value).into_bytes()),
             Shape::Blob if self.names != Names::Sdk && member.place != Place::Payload && value.is_string() => {
                 Datum::Blob(STANDARD.decode(text()).map_err(|_| expected("base64"))?)
@@ -149,6 +157,10 @@ impl Flaw {
         self.way.push(step);
         self
     }
+}
+
+fn base64_in(value: &Value) -> Option<&str> {
+    value.as_object().filter(|members| members.len() == 1)?.get(BASE64)?.as_str()
 }
 
 /// The number that a text spells, with all its digits.

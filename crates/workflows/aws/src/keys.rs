@@ -87,8 +87,11 @@ impl KeySource {
     }
 }
 
+const FILE_BYTES_MAX: usize = 1 << 20;
+
 fn read_file(path: &Path, profile: &str) -> Result<Key, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    let text = quorate_text_file::read(path, FILE_BYTES_MAX)
+        .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     let lacking = || format!("{} has no aws_access_key_id and aws_secret_access_key in [{profile}]", path.display());
     parse(&text, profile).ok_or_else(lacking)
 }

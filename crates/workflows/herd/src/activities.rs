@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_states_language::execution::{ActivityTask, Input, Refusal, Step, TaskId};
+use quorate_states_language::execution::{ActivityTask, Input, Outage, Refusal, Step, TaskId};
 use tokio::sync::oneshot;
 
 use crate::layout::Id;
@@ -21,7 +21,7 @@ pub(crate) const UNCONFIRMED_MS_MAX: u64 = 5_000;
 /// Among how many of the first tasks a poll chooses after it has lost one to another node.
 pub(crate) const SPREAD: u64 = 32;
 /// The digits of a token before the id of its task: the execution's id, and a proof of the same length.
-const PREFIX_DIGITS: usize = 2 * Id::DIGITS;
+pub(crate) const PREFIX_DIGITS: usize = 2 * Id::DIGITS;
 
 /// A task that a worker has to do.
 #[derive(Clone, Debug)]
@@ -160,6 +160,14 @@ impl Record {
     /// Returns whether the claim was unconfirmed.
     pub(crate) fn confirm(&mut self, task: TaskId) -> bool {
         self.unconfirmed.extract_if(.., |(known, _)| *known == task).count() > 0
+    }
+
+    /// Gives workers and executions the time back that an outage has taken.
+    pub(crate) fn make_up_for(&mut self, outage: Outage, step: &mut Step<'_>) {
+        for (_, at) in &mut self.unconfirmed {
+            *at = outage.postpone(*at, UNCONFIRMED_MS_MAX, step.now);
+        }
+        let _ = self.execution.on(Input::Outage { outage, task: None }, step); // nothing refuses it
     }
 
     /// Offers the tasks again whose claims were not confirmed in time.

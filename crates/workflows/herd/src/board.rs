@@ -17,9 +17,9 @@ use quorate_states_language::time::Millis;
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 
+use crate::concerns::{Concern, Concerns};
 use crate::layout::Id;
 use crate::lock;
-use crate::parking::Parking;
 use crate::record::Agenda;
 use crate::time::timeout;
 
@@ -37,6 +37,8 @@ pub struct Counts {
     pub queued: u64,
     /// How many compensations wait for a person.
     pub parked: u64,
+    /// How many executions have made no progress for a set time.
+    pub stuck: u64,
     /// How many steps this node has committed.
     pub steps: u64,
 }
@@ -58,7 +60,7 @@ struct State {
     queued_count: u64,
     calling: u64,
     steps: u64,
-    parking: Parking,
+    concerns: Concerns,
 }
 
 #[derive(Default)]
@@ -79,6 +81,7 @@ struct Entry {
     /// The agenda's timer and last step, by the execution's time.
     timing: Option<Timing>,
     lead: Millis,
+    suspect_since: Option<Millis>,
     /// Each task with its activity and its place in that queue.
     tasks: Box<[(TaskId, Id, u64)]>,
 }
@@ -240,8 +243,14 @@ impl Board {
         (revision..Revision(u64::MAX)).contains(&lock(&self.0).shard(shard).followed)
     }
 
-    pub fn parking<T>(&self, access: impl FnOnce(&mut Parking) -> T) -> T {
-        access(&mut lock(&self.0).parking)
+    pub fn concerns<T>(&self, access: impl FnOnce(&mut Concerns) -> T) -> T {
+        access(&mut lock(&self.0).concerns)
+    }
+
+    /// Keeps the ids of unfinished executions.
+    pub fn unfinished_among<T>(&self, ids: impl Iterator<Item = (T, Id)>) -> Vec<(T, Id)> {
+        let state = lock(&self.0);
+        ids.filter(|(_, id)| state.shards.iter().any(|shard| shard.entries.contains_key(id))).collect()
     }
 
     /// How many executions of a shard are unfinished.
@@ -255,7 +264,8 @@ impl Board {
             running: state.shards.iter().map(|shard| shard.entries.len() as u64).sum(),
             queued: state.queues.values().map(|queue| queue.tasks.len() as u64).sum(),
             calling: state.calling,
-            parked: state.parking.count(),
+            parked: state.concerns.count(Concern::Parked),
+            stuck: state.concerns.count(Concern::Stuck),
             steps: state.steps,
         }
     }
@@ -279,7 +289,7 @@ impl State {
             shard.timers.remove(&(due, id));
             self.calling -= u64::from(due == 0);
         }
-        self.parking.on_agenda(id, revision, agenda.as_ref());
+        self.concerns.on_agenda(id, revision, old.as_ref().and_then(|old| old.suspect_since), agenda.as_ref());
         let old_tasks = old.map(|old| old.tasks).unwrap_or_default();
         for &(task, activity, place) in &old_tasks {
             self.dequeue(activity, &(place, id, task));
@@ -301,7 +311,8 @@ impl State {
             }
         }
         let timing = agenda.due.map(|due| Timing { due, stepped: agenda.stepped.unwrap_or(0) });
-        let mut entry = Entry { revision, due: agenda.has_calls.then_some(0), timing, lead: 0, tasks: tasks.into() };
+        let (due, suspect_since) = (agenda.has_calls.then_some(0), agenda.suspect_since());
+        let mut entry = Entry { revision, due, timing, lead: 0, suspect_since, tasks: tasks.into() };
         entry.measure(now);
         let due = entry.due;
         self.calling += u64::from(due == Some(0));

@@ -53,7 +53,7 @@ impl Herd {
             if record.fence >= call {
                 return Err(Refusal::TaskGone);
             }
-            let _ = record.execution.on(Input::Stop { error: None, cause: None }, step); // it may have ended
+            let _ = record.execution.on(Input::Recall, step); // it may have ended
             record.raise_fence(call, step);
             Ok(())
         };
@@ -83,7 +83,7 @@ impl Herd {
     }
 
     pub(crate) async fn stop(&self, arn: &str) -> Result<(), Error> {
-        self.apply(arn, Input::Stop { error: None, cause: None }).await.map(drop)
+        self.apply(arn, Input::Recall).await.map(drop)
     }
 
     /// Waits until an execution has ended, and so have the children that it gave up.

@@ -2,6 +2,7 @@
 //! and does the upkeep. When the head dies, the next one has all agendas in memory already.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -13,10 +14,10 @@ use quorate_model::Wire as _;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::callers::Term;
 use crate::layout::{self, Id};
 use crate::record::Agenda;
 use crate::store::Shard;
+use crate::terms::{Tenure, Term};
 use crate::time::{Instant, sleep};
 use crate::{BACKOFF, Error, FIRST_SHARD, Herd};
 
@@ -39,13 +40,25 @@ impl Herd {
         Box::pin(self.drive())
     }
 
+    /// Ends this node's terms for good, and waits until their calls have returned and the results are committed. [`Herd::run`] must go on.
+    pub async fn finish_calls(&self) {
+        self.0.running.close();
+        let _ = self.0.terms.write().await; // each term holds it for reading
+    }
+
     async fn drive(&self) {
         self.0.cluster.until_exists(FIRST_SHARD).await;
         let mut backoff = BACKOFF;
         while self.shards().await.is_err() {
             sleep(backoff.next_pause()).await;
         }
-        tokio::join!(self.drive_shards(), self.watch_clock(), self.watch_parking(), self.age_cache_regularly());
+        tokio::join!(
+            self.drive_shards(),
+            self.keep_pulse(),
+            self.watch_concerns(),
+            self.wake_waiters(),
+            self.age_cache_regularly()
+        );
     }
 
     async fn drive_shards(&self) {
@@ -60,14 +73,6 @@ impl Herd {
                 _ = drivers.next() => unreachable!("there is a shard, and its driver never ends"),
                 () = self.until_more_shards(count) => {}
             }
-        }
-    }
-
-    /// The clock must see each jump begin and end, also at a node that has nothing to do.
-    async fn watch_clock(&self) {
-        loop {
-            let _ = self.now();
-            sleep(Duration::from_millis(SLEEP_MS_MAX)).await;
         }
     }
 
@@ -102,9 +107,8 @@ impl Herd {
 
     /// Returns how far it has followed now, or `None` if the changes are forgotten.
     async fn follow_from(&self, shard: &Shard, followed: Revision) -> Result<Option<Revision>, Error> {
-        let Some((reached, events)) = shard.store.changes(layout::agendas(), Revision(followed.0 + 1)).await? else {
-            return Ok(None);
-        };
+        let following = shard.store.changes(layout::agendas(), Revision(followed.0 + 1));
+        let Some((reached, events)) = shard.outages.observe(following).await? else { return Ok(None) };
         let changes = events.iter().map(|event| change(event.kind, &event.kv)).collect();
         self.0.board.follow(shard.index, reached, changes, self.now());
         if events.is_empty() {
@@ -114,33 +118,60 @@ impl Herd {
     }
 
     async fn lead_when_head(&self, shard: &Shard) {
-        let until = async |is_head| {
-            while shard.store.orders_here().await != is_head {
+        let mut lingering = JoinSet::new();
+        loop {
+            while !shard.store.orders_here().await || self.0.running.is_closed() {
                 sleep(HEAD_CHECK_INTERVAL).await;
             }
-            if shard.index == 0 {
-                self.0.leads.store(is_head, Ordering::Relaxed);
-            }
-        };
-        loop {
-            until(true).await;
-            let mut runners = BTreeMap::new();
-            tokio::select! {
-                biased;
-                () = until(false) => {}
-                () = self.start_runners(shard, &mut runners) => {}
-                () = self.expire_regularly(shard) => {}
-                () = self.backfill_regularly(shard) => {}
-                () = compact_regularly(shard) => {}
-                () = self.clear_regularly(shard) => {}
-            }
-            runners.into_keys().for_each(|id| self.0.board.give_back(shard.index, id));
+            let unfinished = Arc::clone(&self.0.terms).read_owned().await;
+            let (tenure, mut running) = (Tenure::begin(Term(self.random()), shard), JoinSet::new());
+            self.lead(&tenure, &mut running).await;
+            while lingering.try_join_next().is_some() {}
+            lingering.spawn(async move {
+                tenure.linger(async { while running.join_next().await.is_some() {} }).await;
+                drop(unfinished);
+            });
         }
     }
 
-    /// `runners` tells each runner the newest revision of its execution. All runners end when this future is dropped.
-    async fn start_runners(&self, shard: &Shard, runners: &mut BTreeMap<Id, watch::Sender<Revision>>) {
-        let (earlier, mut running) = (self.0.board.earlier_timer(shard.index), JoinSet::new());
+    /// One term. It leaves its runners in `running`.
+    async fn lead(&self, tenure: &Arc<Tenure>, running: &mut JoinSet<Id>) {
+        let (shard, mut runners) = (&tenure.shard, BTreeMap::new());
+        let set_leads = |leads| {
+            if shard.index == 0 {
+                self.0.leads.store(leads, Ordering::Relaxed);
+            }
+        };
+        let until_replaced = async {
+            while shard.store.orders_here().await {
+                sleep(HEAD_CHECK_INTERVAL).await;
+            }
+        };
+        set_leads(true);
+        tokio::select! {
+            biased;
+            _ = self.0.running.acquire() => {}
+            () = until_replaced => {}
+            () = self.start_runners(tenure, running, &mut runners) => {}
+            () = self.expire_regularly(shard) => {}
+            () = self.backfill_regularly(shard) => {}
+            () = compact_regularly(shard) => {}
+            () = self.clear_regularly(shard) => {}
+        }
+        set_leads(false);
+        tenure.end();
+        runners.into_keys().for_each(|id| self.0.board.give_back(shard.index, id));
+    }
+
+    /// `runners` tells each runner the newest revision of its execution.
+    async fn start_runners(
+        &self,
+        tenure: &Arc<Tenure>,
+        running: &mut JoinSet<Id>,
+        runners: &mut BTreeMap<Id, watch::Sender<Revision>>,
+    ) {
+        let shard = &tenure.shard;
+        let earlier = self.0.board.earlier_timer(shard.index);
         let inherited = loop {
             match shard.revision().await {
                 Ok(revision) => break revision,
@@ -148,14 +179,13 @@ impl Herd {
             }
         };
         let began = Instant::now();
-        let term = Term(self.random());
         loop {
             let (due, next) = self.0.board.take_due(shard.index, self.now());
             for (id, revision) in due {
                 let start = || {
                     let (news, heard) = watch::channel(revision);
                     let inherits = revision <= inherited || began.elapsed() < HEADS_OVERLAP_MAX;
-                    running.spawn(self.clone().run_execution(id, heard, term, inherits));
+                    running.spawn(self.clone().run_execution(id, heard, Arc::clone(tenure), inherits));
                     news
                 };
                 runners.entry(id).or_insert_with(start).send_replace(revision);

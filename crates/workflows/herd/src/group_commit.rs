@@ -73,7 +73,7 @@ impl Shard {
             return None;
         }
         let together = Txn { success: steps.iter().cloned().map(Op::Txn).collect(), ..Txn::default() };
-        match self.store.txn(together).await {
+        match self.txn(together).await {
             Ok((revision, done)) => {
                 let has_succeeded = |answer: &OpDone| matches!(answer, OpDone::Txn(inner) if inner.succeeded);
                 Some(done.answers.iter().map(|answer| Ok(has_succeeded(answer).then_some(revision))).collect())

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 
 use crate::{Cluster, Error, Herd, time};
 
-/// How long all JSONata expressions of one step, or of one validation, may take together.
+/// How much processor time all JSONata expressions of one step, or of one validation, may take together.
 const JSONATA_TIME_MAX: Duration = Duration::from_secs(20);
 
 pub(crate) struct NodeHost {
@@ -44,7 +44,9 @@ impl Host for NodeHost {
 
 impl NodeHost {
     fn check_time(&self) -> Result<(), String> {
-        let too_long = || format!("the expressions of one step may take {} s together", JSONATA_TIME_MAX.as_secs());
+        let too_long = || {
+            format!("the expressions of one step may take {} s of processor time together", JSONATA_TIME_MAX.as_secs())
+        };
         (self.usage.time < JSONATA_TIME_MAX).then_some(()).ok_or_else(too_long)
     }
 

@@ -17,9 +17,12 @@
 //! | `u` program, age class, time of the end, execution | nothing |
 //! | `g` number of shards | nothing: the fence, see `placement` |
 //! | `w` number of shards | nothing: the mark *cleared* |
+//! | `k` term | nothing: a term that has ended still has calls under way, see `terms` |
 //! | `c` name | a document of the catalog; this and the following only in the first shard |
 //! | `o` operation | its state and result |
 //! | `r` resource, operation | an unfinished operation that affects the resource |
+//! | `q` resource, place (descending), waiter | an operation that waits for the resource |
+//! | `j` waiter | the same, so that it finds its place |
 //! | `x` time of the end, operation | nothing |
 //! | `s` | the number of shards at the first use |
 
@@ -301,6 +304,26 @@ pub(crate) fn effect(resource: Id, operation: Id) -> Bytes {
 
 pub(crate) fn effects(resource: Id) -> Span {
     Span::prefix(key(b'r', &[&resource.bytes()]))
+}
+
+pub(crate) fn place(resource: Id, place: u64, waiter: Id) -> Bytes {
+    key(b'q', &[&resource.bytes(), &(!place).to_be_bytes(), &waiter.bytes()])
+}
+
+pub(crate) fn queue(resource: Id) -> Span {
+    Span::prefix(key(b'q', &[&resource.bytes()]))
+}
+
+pub(crate) fn queues_and_effects() -> Span {
+    Span::Range(key(b'q', &[]), key(b's', &[]))
+}
+
+pub(crate) fn waiter(waiter: Id) -> Bytes {
+    key(b'j', &[&waiter.bytes()])
+}
+
+pub(crate) fn term(term: u64) -> Bytes {
+    key(b'k', &[&term.to_be_bytes()])
 }
 
 pub(crate) fn finished(ended: Millis, operation: Id) -> Bytes {

@@ -23,12 +23,15 @@
 //! | `activities`, `runner` | tasks for workers; timers and calls |
 //! | `exchange` | our own protocol for workers: many results and claims in one request |
 //! | `pollers` | when workers last polled at this node |
-//! | `callers` | which head makes the calls, and which calls two heads may have made |
+//! | `callers`, `terms` | which head makes each call; how a node that is no longer the head finishes its calls |
+//! | `calls`, `places` | makes one call; how many are under way |
+//! | `outages` | when this node could not serve, so that no timeout counts that time |
 //! | `children` | starts, stops and awaits the children of an execution |
 //! | `spool` | the results and the failed children of a map run, beside its record |
 //! | `clock` | the wall clock without its short jumps |
-//! | `operations` | operations with an id or resources, across executions |
-//! | `parking` | finds the compensations that wait for a person |
+//! | `operations`, `queues` | operations with an id or resources, across executions; in which order they begin |
+//! | `concerns` | finds the executions that are parked or stuck |
+//! | `tokens` | finds task tokens in a text |
 //! | `expiry` | removes executions some time after their end |
 //! | `unused` | answers reads while the cluster has no workflows |
 //! | `time` | pauses, which are virtual in a simulation |
@@ -36,15 +39,18 @@
 //! The layers of rooms, highest first:
 //!
 //! ```text
-//! driver exchange
-//! activities backfill expiry runner
+//! driver exchange tokens
+//! runner
+//! activities backfill calls expiry
 //! (step children)
 //! board count parts search
 //! stream
-//! catalog filter operations parking placement pollers program queries record_cache unused
+//! catalog concerns filter (operations queues) placement pollers program queries record_cache unused
 //! (record spool callers summary) host
+//! terms
 //! (store group_commit)
-//! clock layout time
+//! outages
+//! clock layout places time
 //! ```
 //!
 //! A seed of the simulation must give one history. So each `select!` is biased, no hash map is iterated where the order matters, and no
@@ -57,9 +63,11 @@ mod activities;
 mod backfill;
 mod board;
 mod callers;
+mod calls;
 mod catalog;
 mod children;
 mod clock;
+mod concerns;
 mod count;
 mod driver;
 mod exchange;
@@ -69,12 +77,14 @@ mod group_commit;
 mod host;
 mod layout;
 mod operations;
-mod parking;
+mod outages;
 mod parts;
 mod placement;
+mod places;
 mod pollers;
 mod program;
 mod queries;
+mod queues;
 mod record;
 mod record_cache;
 mod runner;
@@ -84,9 +94,11 @@ mod step;
 mod store;
 mod stream;
 mod summary;
+mod terms;
 #[cfg(test)]
 mod tests;
 pub mod time;
+mod tokens;
 mod unused;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -100,15 +112,15 @@ use quorate_states_language::execution::{CallFailure, Export, Reading, UNSUPPORT
 use quorate_states_language::time::Millis;
 use quorate_timing::Backoff;
 use serde_json::Value;
-use tokio::sync::Semaphore;
+use tokio::sync::{RwLock, Semaphore};
 
 pub use activities::{Claimed, TokenError};
 pub use board::Counts;
 pub use catalog::Document;
+pub use concerns::{Concern, Concerned};
 pub use count::Tally;
 pub use exchange::{Assignment, Exchange, Exchanged, Progress, Receipt, Report};
 pub use filter::Filter;
-pub use parking::Parked;
 pub use pollers::Queue;
 pub use program::Program;
 pub use record::Record;
@@ -116,6 +128,7 @@ pub use spool::Spool;
 pub use step::Launch;
 pub use store::{Changes, Cluster, FIRST_SHARD, SHARD_COUNT_MAX, Store, shard_name};
 pub use summary::Summary;
+pub use tokens::{FoundToken, TOKEN_DIGITS_MIN};
 
 /// How many steps of timers and calls a node takes at once.
 const BACKGROUND_STEPS_MAX: usize = 256;
@@ -142,6 +155,11 @@ impl Error {
 
 /// Carries out what tasks ask of the world. Each method may be called twice with the same arguments, and dropped at any moment.
 pub trait Tasks: Send + Sync {
+    /// Counts a task for the rate of its author, or says how long to wait before asking again. The engine asks before each call of a task.
+    fn admit(&self, _author: &str) -> Result<(), Duration> {
+        Ok(())
+    }
+
     /// Calls a service or a function.
     fn invoke(&self, invocation: Invocation) -> BoxFuture<'_, Result<Value, CallFailure>>;
 
@@ -243,7 +261,14 @@ struct Shared {
     pollers: Mutex<pollers::Pollers>,
     clock: Mutex<clock::Clock>,
     background_steps: Semaphore,
+    places: places::Places,
+    pulse: outages::Pulse,
+    wakers: queues::Wakers,
     leads: AtomicBool,
+    /// Has no permits, and is closed when the node stops.
+    running: Semaphore,
+    /// Each term holds it for reading, until its calls have ended.
+    terms: Arc<RwLock<()>>,
 }
 
 impl Herd {
@@ -263,7 +288,12 @@ impl Herd {
             pollers: Mutex::default(),
             clock: Mutex::default(),
             background_steps: Semaphore::new(BACKGROUND_STEPS_MAX),
+            places: places::Places::default(),
+            pulse: outages::Pulse::default(),
+            wakers: queues::Wakers::default(),
             leads: false.into(),
+            running: Semaphore::new(0),
+            terms: Arc::default(),
         }))
     }
 

@@ -3,7 +3,7 @@
 //!
 //! | an execution begins an operation whose id | then |
 //! |-------------------------------------------|------|
-//! | is new, or failed without an effect | it is registered, if the rules of its resources allow |
+//! | is new, or failed without an effect | it is registered, when the rules of its resources allow and its turn has come (`queues`) |
 //! | has a result | the execution gets that result, and does nothing |
 //! | another execution is running or undoing | the execution waits |
 //! | has an unknown outcome, and its execution is over | this execution takes it over, and sends it again |
@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::layout::{self, Id};
+use crate::queues::Waiter;
 use crate::store::{Shard, decode, delete, encode, is_at, put, written};
 use crate::{Error, Herd};
 
@@ -57,14 +58,27 @@ struct Operation {
 
 /// An unfinished operation, as its resource lists it.
 #[derive(Serialize, Deserialize)]
-struct Effect {
+pub(crate) struct Effect {
     operation_id: String,
-    owner: Owner,
+    pub owner: Owner,
     rule: Rule,
 }
 
+/// What has come of one attempt to register an operation.
+enum Begun {
+    Registered(Value),
+    /// The operation will not run.
+    Decided(Result<Value, CallFailure>),
+    /// Another execution runs the same id.
+    Taken,
+    /// It cannot begin before this key changes, which was read at this revision.
+    Behind(Bytes, Revision),
+    /// It has removed what an ended execution had left.
+    Outdated,
+}
+
 impl Herd {
-    /// Registers an operation. An error also means that the operation has to wait: the runner calls again.
+    /// Registers an operation when its turn has come. After an error the runner calls again.
     pub(crate) async fn begin_operation(
         &self,
         owner: Owner,
@@ -72,70 +86,144 @@ impl Herd {
         arguments: Value,
         mut affects: Vec<(String, Rule)>,
     ) -> Result<Result<Value, CallFailure>, Error> {
-        let (shard, id) = (self.first_shard().await?, owner.operation(&name));
+        let shard = self.first_shard().await?;
         affects.sort_by(|one, other| one.0.cmp(&other.0));
         affects.dedup_by(|one, other| one.0 == other.0);
-        let resources: Vec<_> = affects.iter().map(|(resource, _)| Id::of(resource)).collect();
+        let queued = if affects.is_empty() { None } else { Waiter::find(shard, &owner, &name).await? };
+        let mut waiter = Waiter::new(name, owner, affects.iter().map(|(resource, _)| Id::of(resource)).collect());
+        match queued {
+            Some(queued) if queued.resources == waiter.resources => waiter = queued,
+            Some(queued) => queued.leave(shard).await?,
+            None => {}
+        }
+        loop {
+            match self.try_to_begin(shard, &waiter, &arguments, &affects).await? {
+                Begun::Registered(answer) => return Ok(Ok(answer)),
+                Begun::Decided(outcome) => return waiter.leave(shard).await.map(|()| outcome),
+                Begun::Taken => return waiter.leave(shard).await.and(Err(waits())),
+                // Others may have taken places since it looked, and only the nearest one must be watched.
+                Begun::Behind(_, revision) if !waiter.has_place() => waiter.enter(shard, revision).await?,
+                Begun::Behind(key, revision) => self.until_changed(key, revision).await,
+                Begun::Outdated => {}
+            }
+        }
+    }
+
+    async fn try_to_begin(
+        &self,
+        shard: &Shard,
+        waiter: &Waiter,
+        arguments: &Value,
+        affects: &[(String, Rule)],
+    ) -> Result<Begun, Error> {
+        let Waiter { operation_id: name, owner, resources, .. } = waiter;
+        let id = owner.operation(name);
         let spans =
             std::iter::once(Span::Key(layout::operation(id))).chain(resources.iter().copied().map(layout::effects));
         let ranges = spans.map(|span| Range { limit: EFFECTS_MAX as u64, ..Range::of(span) });
         let (revision, mut found) = shard.ranges(ranges.collect()).await?;
         let stored = found.remove(0).pop();
-        let (mut conditions, mut writes) =
-            (vec![is_at(&layout::operation(id), revision_of(stored.as_ref()))], Vec::new());
-        let mut state = OperationState::Started;
+        let mut conditions = vec![is_at(&layout::operation(id), revision_of(stored.as_ref()))];
+        let (mut writes, mut state) = (waiter.departure(), OperationState::Started);
         if let Some(known) = stored.map(|kv| decode::<Operation>(&kv.value)).transpose()? {
-            match known.state {
-                OperationState::Done | OperationState::Confirmed => {
-                    return Ok(Ok(json!({ "Result": parsed(known.result.as_deref()) })));
-                }
-                OperationState::Compensated => {
-                    let cause = format!("the operation {name} was compensated: use another id");
-                    return Ok(Err(CallFailure::new("Quorate.Compensated", cause)));
-                }
-                OperationState::Started | OperationState::Unknown
-                    if known.owner == owner || self.is_over(&known.owner).await? => {}
-                _ if self.load_briefly(Id::of(&known.owner.execution_arn)).await?.is_none() => {
-                    let cause =
-                        format!("the operation {name} was left {} by an execution that is gone", known.state.name());
-                    return Ok(Err(CallFailure::new("Quorate.Conflict", cause)));
-                }
-                _ => return Err(waits()),
+            if let Some(begun) = self.meet(&known, owner).await? {
+                return Ok(begun);
             }
             state = known.state;
             let left = known.resources.into_iter().filter(|resource| !resources.contains(resource));
             writes.extend(left.map(|resource| delete(layout::effect(resource, id))));
         }
-        let mut merged = Vec::new();
-        for (((resource, rule), hashed), others) in affects.into_iter().zip(&resources).zip(found) {
-            let is_full = others.len() >= EFFECTS_MAX;
-            for kv in others.iter().filter(|kv| Id::at_end(&kv.key) != id) {
+        let (mut merged, mut holder, mut foreign) = (Vec::new(), None, Vec::new());
+        for (((resource, rule), hashed), others) in affects.iter().zip(resources).zip(found) {
+            let (is_full, mut is_held) = (others.len() >= EFFECTS_MAX, false);
+            for kv in &others {
                 let other: Effect = decode(&kv.value)?;
+                is_held |= other.owner == *owner || Id::at_end(&kv.key) == id;
                 // The stricter rule counts, whichever operation came first.
-                let has = |wanted| other.owner != owner && [rule, other.rule].contains(&wanted);
-                let is_secret = rule == Rule::Merge && other.owner.author != owner.author;
-                if has(Rule::Reject) || has(Rule::Serial) || is_secret || is_full {
-                    if self.is_over(&other.owner).await? {
-                        // A cancelled registration has overtaken the end of its operation.
-                        shard.write(vec![is_at(&kv.key, kv.mod_revision)], vec![delete(kv.key.clone())]).await?;
-                    } else if has(Rule::Reject) {
-                        let cause = format!("{resource} is in use by the operation {}", other.operation_id);
-                        return Ok(Err(CallFailure::new("Quorate.Conflict", cause)));
-                    }
-                    return Err(waits());
+                let has = |wanted| other.owner != *owner && [*rule, other.rule].contains(&wanted);
+                let is_secret = *rule == Rule::Merge && other.owner.author != owner.author;
+                if Id::at_end(&kv.key) == id {
+                    continue;
+                } else if !(has(Rule::Reject) || has(Rule::Serial) || is_secret || is_full) {
+                    merged.extend((*rule == Rule::Merge && other.owner != *owner).then(|| Id::at_end(&kv.key)));
+                    continue;
+                } else if self.is_over(&other.owner).await? {
+                    // A cancelled registration has overtaken the end of its operation.
+                    shard.write(vec![is_at(&kv.key, kv.mod_revision)], vec![delete(kv.key.clone())]).await?;
+                    return Ok(Begun::Outdated);
+                } else if has(Rule::Reject) {
+                    let cause = format!("{resource} is in use by the operation {}", other.operation_id);
+                    return Ok(Begun::Decided(Err(CallFailure::new("Quorate.Conflict", cause))));
                 }
-                merged.extend((rule == Rule::Merge && other.owner != owner).then(|| Id::at_end(&kv.key)));
+                holder.get_or_insert_with(|| kv.key.clone());
+                break;
             }
+            // Those in the queue of a resource that this execution has wait for this execution.
+            foreign.extend((!is_held).then_some(*hashed));
             conditions.push(written(layout::effects(*hashed), Comparison::Less, Revision(revision.0 + 1)));
-            let effect = Effect { operation_id: name.clone(), owner: owner.clone(), rule };
+            let effect = Effect { operation_id: name.clone(), owner: owner.clone(), rule: *rule };
             writes.push(put(layout::effect(*hashed, id), encode(&effect)));
         }
+        if let Some(key) = self.predecessor(shard, waiter, &foreign, holder.is_none()).await?.or(holder) {
+            return Ok(Begun::Behind(key, revision));
+        }
         let others = arguments_of(shard, merged).await?;
-        let arguments = (!resources.is_empty()).then(|| arguments.to_string());
+        let (arguments, resources) = ((!resources.is_empty()).then(|| arguments.to_string()), resources.clone());
+        let (name, owner) = (name.clone(), owner.clone());
         let operation = Operation { id: name, owner, state, arguments, result: None, resources, finished: None };
         writes.push(put(layout::operation(id), encode(&operation)));
         shard.write(conditions, writes).await?.ok_or_else(waits)?;
-        Ok(Ok(json!({ "Others": others })))
+        Ok(Begun::Registered(json!({ "Others": others })))
+    }
+
+    /// What follows from an earlier operation with the same id; see the table. `None` lets the execution run it.
+    async fn meet(&self, known: &Operation, owner: &Owner) -> Result<Option<Begun>, Error> {
+        let name = &known.id;
+        let outcome = match known.state {
+            OperationState::Done | OperationState::Confirmed => {
+                Ok(json!({ "Result": parsed(known.result.as_deref()) }))
+            }
+            OperationState::Compensated => {
+                let cause = format!("the operation {name} was compensated: use another id");
+                Err(CallFailure::new("Quorate.Compensated", cause))
+            }
+            OperationState::Started | OperationState::Unknown
+                if known.owner == *owner || self.is_over(&known.owner).await? =>
+            {
+                return Ok(None);
+            }
+            _ if self.load_briefly(Id::of(&known.owner.execution_arn)).await?.is_none() => {
+                let cause =
+                    format!("the operation {name} was left {} by an execution that is gone", known.state.name());
+                Err(CallFailure::new("Quorate.Conflict", cause))
+            }
+            _ => return Ok(Some(Begun::Taken)),
+        };
+        Ok(Some(Begun::Decided(outcome)))
+    }
+
+    /// The key of the nearest operation that goes first in one of these queues. `is_free` says that nothing else is in the way.
+    async fn predecessor(
+        &self,
+        shard: &Shard,
+        waiter: &Waiter,
+        queues: &[Id],
+        is_free: bool,
+    ) -> Result<Option<Bytes>, Error> {
+        for resource in queues {
+            let before = waiter.predecessors(shard, *resource).await?;
+            let awaited: Vec<_> = before.iter().flat_map(|(_, other)| other.resources.iter().copied()).collect();
+            if is_free && self.waits_for(shard, awaited, &waiter.owner).await? {
+                continue;
+            }
+            for (key, other) in before {
+                if self.still_waits(&other).await? {
+                    return Ok(Some(key));
+                }
+                other.leave(shard).await?;
+            }
+        }
+        Ok(None)
     }
 
     /// Moves an operation along its life cycle. Does nothing if it is another execution's, or has passed that state.
@@ -147,6 +235,11 @@ impl Herd {
         result: Option<Value>,
     ) -> Result<(), Error> {
         let (shard, id) = (self.first_shard().await?, owner.operation(&name));
+        if state == OperationState::Failed
+            && let Some(waiter) = Waiter::find(shard, &owner, &name).await?
+        {
+            waiter.leave(shard).await?;
+        }
         let key = layout::operation(id);
         let stored = shard.get(&key).await?;
         let Some(mut operation) = stored.as_ref().map(|kv| decode::<Operation>(&kv.value)).transpose()? else {

@@ -9,9 +9,10 @@ use quorate_states_language::execution::{
 use quorate_states_language::time::Millis;
 use serde::{Deserialize, Serialize};
 
-use crate::callers::Term;
+use crate::callers::Claim;
 use crate::layout::{self, AgeClass, Id};
 use crate::store::{decode, delete, encode, put};
+use crate::terms::Term;
 use crate::{Error, Summary};
 
 /// A page of events ends after so many bytes.
@@ -21,6 +22,8 @@ const PAGE_BYTES: usize = 64 << 10;
 const SECOND_VERSION_LEVEL: u32 = 7;
 /// The feature level from which records have [`Version::THIRD`].
 pub(crate) const THIRD_VERSION_LEVEL: u32 = 10;
+/// The feature level from which records have [`Version::FOURTH`].
+pub(crate) const FOURTH_VERSION_LEVEL: u32 = 15;
 
 /// An execution as it is stored. A node refuses a record of a later version, since its next step would drop what it does not know.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -56,12 +59,15 @@ pub struct Record {
     /// For the child of a map run: the latest call of its parent that it has seen. From the second version on.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) fence: TaskId,
-    /// The head that makes its calls. From the second version on.
+    /// The head that makes its calls. In the second and the third version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) caller: Option<Term>,
     /// Several heads may make the calls up to this one. From the second version on.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) repeated: TaskId,
+    /// Who makes each call that must be accounted for. From the fourth version on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) claims: Vec<Claim>,
     /// The index of the shard that has it.
     #[serde(skip)]
     pub(crate) shard: usize,
@@ -86,6 +92,9 @@ pub(crate) struct Agenda {
     pub stepped: Option<Millis>,
     /// Whether its compensation waits for a person. From the second version on.
     pub is_parked: Option<bool>,
+    /// Since when it waits with no end in sight, if it does. From the fourth version on.
+    #[expect(clippy::option_option, reason = "an earlier version does not say it")]
+    pub waits_since: Option<Option<Millis>>,
 }
 
 impl Wire for Agenda {
@@ -98,6 +107,9 @@ impl Wire for Agenda {
             stepped.encode(out);
             is_parked.encode(out);
         }
+        if let Some(waits_since) = self.waits_since {
+            waits_since.encode(out);
+        }
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
@@ -108,6 +120,7 @@ impl Wire for Agenda {
             has_ended: Wire::decode(input)?,
             stepped: if input.left() > 0 { Some(Wire::decode(input)?) } else { None },
             is_parked: if input.left() > 0 { Some(Wire::decode(input)?) } else { None },
+            waits_since: if input.left() > 0 { Some(Wire::decode(input)?) } else { None },
         })
     }
 }
@@ -147,6 +160,7 @@ impl Record {
     /// The newest version that all nodes of a cluster at this feature level can read.
     pub(crate) fn version_at(level: u32) -> Version {
         match level {
+            FOURTH_VERSION_LEVEL.. => Version::FOURTH,
             THIRD_VERSION_LEVEL.. => Version::THIRD,
             SECOND_VERSION_LEVEL.. => Version::SECOND,
             _ => Version::FIRST,
@@ -186,6 +200,7 @@ impl Record {
             has_ended,
             stepped,
             is_parked,
+            waits_since: (self.version >= Version::FOURTH).then(|| self.execution.waits_since()),
         };
         let agenda = (!has_ended || agenda.has_calls || next.due.is_some()).then_some(agenda);
         let (class, ended) = match (&agenda, self.is_express) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use quorate_kv::{Compare, Comparison, Op, Revision, Span};
+use quorate_states_language::definition::Definition;
 use quorate_states_language::execution::{Call, Execution, Input, Needs, Refusal, SKIP, Start, Status, Step, Version};
 use quorate_states_language::mock_file::TEST_CASE_BYTES_MAX;
 use quorate_states_language::time::Millis;
@@ -17,7 +18,7 @@ use crate::layout::{self, Id};
 use crate::placement::Place;
 use crate::program::Parsed;
 use crate::record::Agenda;
-use crate::record::THIRD_VERSION_LEVEL;
+use crate::record::{FOURTH_VERSION_LEVEL, THIRD_VERSION_LEVEL};
 use crate::store::{Shard, is_at, put, written};
 use crate::time::sleep;
 use crate::{Error, Herd, Invocation, Program, Record, lock};
@@ -164,6 +165,20 @@ impl Herd {
         Record::version_for(start, level)
     }
 
+    /// Refuses a definition that some node of the cluster could not run.
+    ///
+    /// # Errors
+    /// [`Error::Refused`], until all nodes are upgraded.
+    pub async fn check_level_of(&self, definition: &Definition) -> Result<(), Error> {
+        let Some(field) = definition.field_of_fourth_version() else { return Ok(()) };
+        match self.wait_for_level(FOURTH_VERSION_LEVEL).await {
+            FOURTH_VERSION_LEVEL.. => Ok(()),
+            level => Err(Error::Refused(format!(
+                "{field} needs feature level {FOURTH_VERSION_LEVEL}, and the cluster is at {level}: upgrade all nodes"
+            ))),
+        }
+    }
+
     /// The feature level, after a short wait if it is below `wanted`: a cluster that has just been founded needs a moment to reach it.
     pub(crate) async fn wait_for_level(&self, wanted: u32) -> u32 {
         for _ in 0..LEVEL_CHECKS_MAX {
@@ -192,7 +207,7 @@ impl Herd {
         self.load_with(id, Needs::Nothing).await
     }
 
-    async fn load_with(&self, id: Id, needs: Needs) -> Result<Option<Record>, Error> {
+    pub(crate) async fn load_with(&self, id: Id, needs: Needs) -> Result<Option<Record>, Error> {
         self.find(id, |shard| self.load_from(shard, id, needs)).await
     }
 
@@ -300,12 +315,14 @@ impl Herd {
             let (change, bytes) = (Arc::clone(&change), record.stored_bytes + record.part_bytes());
             let work = move |step: &mut Step<'_>| {
                 let before = record.indexed();
+                record.upgrade_claims(step);
                 let outcome = change(&mut record, step);
                 if outcome.is_err() {
                     return (record, outcome, before.agenda, Vec::new());
                 }
                 record.stepped = step.now;
                 record.version = step.version;
+                record.drop_ended_claims();
                 let indexed = record.indexed();
                 let writes = record.writes(Some(&before), &indexed, &step.events);
                 (record, outcome, indexed.agenda, writes)

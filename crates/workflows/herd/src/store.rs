@@ -16,6 +16,7 @@ use tokio::sync::Mutex;
 
 use crate::group_commit::Group;
 use crate::layout;
+use crate::outages::Outages;
 use crate::{Error, Herd};
 
 /// The most shards.
@@ -45,6 +46,11 @@ pub trait Cluster: Send + Sync {
     /// How long an execution is kept after its end, if the cluster has decided that.
     fn retention(&self) -> Option<std::time::Duration> {
         None
+    }
+
+    /// After how long without progress an execution is listed as stuck.
+    fn stuck_after(&self) -> std::time::Duration {
+        std::time::Duration::MAX
     }
 
     /// The cluster's feature level, as far as this node knows.
@@ -90,6 +96,7 @@ pub(crate) struct Shard {
     pub index: usize,
     pub store: Arc<dyn Store>,
     pub group: Group,
+    pub outages: Arc<Outages>,
     /// What this node has seen of each [`layout::Mark`].
     pub marks: Arc<[AtomicUsize; 2]>,
 }
@@ -196,7 +203,11 @@ impl Shards {
 
 impl Shard {
     pub fn new(index: usize, store: Arc<dyn Store>) -> Self {
-        Self { index, store, group: Group::default(), marks: Arc::default() }
+        Self { index, store, group: Group::default(), outages: Arc::default(), marks: Arc::default() }
+    }
+
+    pub async fn txn(&self, txn: Txn) -> Result<(Revision, TxnDone), Error> {
+        self.outages.observe(self.store.txn(txn)).await
     }
 
     pub async fn get(&self, key: &Bytes) -> Result<Option<KeyValue>, Error> {
@@ -226,7 +237,7 @@ impl Shard {
     /// The same, and tells how many keys each span has. The store counts them without looking at each.
     pub async fn counted_ranges(&self, ranges: Vec<Range>) -> Result<(Revision, Vec<Found>), Error> {
         let txn = Txn { success: ranges.into_iter().map(Op::Range).collect(), ..Txn::default() };
-        let (revision, done) = self.store.txn(txn).await.map_err(unsent)?;
+        let (revision, done) = self.txn(txn).await.map_err(unsent)?;
         let found = done
             .answers
             .into_iter()
@@ -236,7 +247,7 @@ impl Shard {
 
     /// Writes if all conditions hold, and then returns the revision.
     pub async fn write(&self, compare: Vec<Compare>, success: Vec<Op>) -> Result<Option<Revision>, Error> {
-        let (revision, done) = self.store.txn(Txn { compare, success, failure: Vec::new() }).await?;
+        let (revision, done) = self.txn(Txn { compare, success, failure: Vec::new() }).await?;
         Ok(done.succeeded.then_some(revision))
     }
 }

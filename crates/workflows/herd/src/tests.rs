@@ -301,7 +301,8 @@ async fn a_call_that_two_heads_make_is_in_doubt_if_one_is_turned_away() {
         let (news, heard) = tokio::sync::watch::channel(quorate_kv::Revision(0));
         tokio::spawn(async move {
             let _news = news;
-            herd.run_execution(layout::Id::of(arn("both")), heard, callers::Term(term), false).await
+            let tenure = terms::Tenure::begin(terms::Term(term), herd.first_shard().await.expect("it is open"));
+            herd.run_execution(layout::Id::of(arn("both")), heard, tenure, false).await
         });
     }
     let decided = async {

@@ -20,7 +20,8 @@ use crate::evaluation::RESULT_BYTES_MAX;
 use crate::worker::{Answer, CPU_SECONDS_MAX, MEMORY_BYTES_MAX};
 
 const WORKERS_MAX: usize = 4;
-/// How long a worker may be silent. Only a worker that was stopped, or a machine that has stalled, takes that long.
+/// How long a worker may be silent. Only a worker that was stopped, or a machine that has stalled, takes that long, so the expression
+/// is not blamed.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// A worker that has taken this long is replaced, because it may have grown, and would keep that memory while it is idle.
 const RETIREMENT_AFTER: Duration = Duration::from_millis(100);
@@ -51,7 +52,7 @@ struct Pool {
 /// What some requests have taken together.
 #[derive(Default)]
 pub struct Usage {
-    /// The time of the workers, without the wait for one.
+    /// The processor time of the workers.
     pub time: Duration,
     /// Why a request failed through no fault of its expression.
     pub accident: Option<String>,
@@ -85,13 +86,19 @@ impl Sandbox {
             let mut worker = self.acquire();
             let (is_new, begun) = (worker.is_none(), Instant::now());
             let outcome = self.exchange(&mut worker, &request);
-            usage.time += begun.elapsed();
             // On a busy machine a start alone takes long, and another start would not help.
             let time_max = if is_new { 5 * RETIREMENT_AFTER } else { RETIREMENT_AFTER };
             self.release(worker.filter(|_| outcome.is_ok() && begun.elapsed() < time_max));
             match outcome {
-                Ok(answer) => return answer,
-                Err(Death::Deserved(reason)) => return Err(reason),
+                Ok((answer, micros)) => {
+                    usage.time += Duration::from_micros(micros);
+                    return answer;
+                }
+                Err(Death::Deserved(reason)) => {
+                    // It cannot say what it has used, but that is no more than either of these.
+                    usage.time += begun.elapsed().min(Duration::from_secs(CPU_SECONDS_MAX + 1));
+                    return Err(reason);
+                }
                 Err(Death::Accidental(error)) => {
                     reason = format!("The process that evaluates JSONata is not available: {error}")
                 }
@@ -101,7 +108,7 @@ impl Sandbox {
         Err(reason)
     }
 
-    fn exchange(&self, slot: &mut Option<Worker>, request: &str) -> Result<Answer, Death> {
+    fn exchange(&self, slot: &mut Option<Worker>, request: &str) -> Result<(Answer, u64), Death> {
         let worker = match slot {
             Some(worker) => worker,
             None => slot.insert(Worker::start(&self.0).map_err(Death::Accidental)?),
@@ -176,7 +183,7 @@ impl Worker {
         Ok(Self { process, socket: BufReader::new(ours) })
     }
 
-    fn exchange(&mut self, request: &str) -> io::Result<Answer> {
+    fn exchange(&mut self, request: &str) -> io::Result<(Answer, u64)> {
         self.socket.get_mut().write_all(request.as_bytes())?;
         let mut line = String::new();
         if self.socket.by_ref().take(ANSWER_BYTES_MAX).read_line(&mut line)? == 0 {
@@ -189,7 +196,7 @@ impl Worker {
         /// The exit code of a panic.
         const PANIC: i32 = 101;
         if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) {
-            return Death::Deserved(format!("The expression did not finish within {} seconds.", SILENCE_MAX.as_secs()));
+            return Death::Accidental(error);
         }
         // A process that has closed its socket has its status already, and this signal does not change it.
         let _ = self.process.kill();

@@ -6,6 +6,8 @@
 //! | `[expression, null]`     | `{"Ok": []}` if the expression is valid            |
 //! | either                   | `{"Err": reason}`                                  |
 //!
+//! Each answer comes in a list with the processor time that it took, in microseconds.
+//!
 //! The kernel enforces the limits, and ends the process that exceeds one. So a worker also ends when its parent has died: an idle
 //! one reads the end of its input, and a busy one runs out of time.
 //!
@@ -13,6 +15,7 @@
 
 use std::collections::HashMap;
 use std::io::{self, BufRead, Write};
+use std::time::Duration;
 
 use rustix::process::{DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpable_behavior, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
@@ -37,14 +40,19 @@ pub fn serve() -> io::Result<()> {
     let (mut cache, mut output) = (Cache::default(), io::stdout().lock());
     for line in io::stdin().lock().lines() {
         let line = line?;
-        let used = clock_gettime(ClockId::ProcessCPUTime);
-        limit(Resource::Cpu, used.tv_sec.unsigned_abs() + 1 + CPU_SECONDS_MAX)?;
+        let before = processor_time();
+        limit(Resource::Cpu, before.as_secs() + 1 + CPU_SECONDS_MAX)?;
         let answer =
             cache.answer(&line).map_err(|reason| reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].to_owned());
-        output.write_all((serde_json::to_string(&answer)? + "\n").as_bytes())?;
+        let micros = processor_time().saturating_sub(before).as_micros();
+        output.write_all((serde_json::to_string(&(answer, micros))? + "\n").as_bytes())?;
         output.flush()?;
     }
     Ok(())
+}
+
+fn processor_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
 }
 
 fn confine() -> io::Result<()> {

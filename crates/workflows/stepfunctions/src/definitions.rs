@@ -115,6 +115,7 @@ impl Api {
         author: &dyn Caller,
     ) -> Result<Option<Vec<Value>>, Exception> {
         let definition = self.valid_definition(text, is_express).await?;
+        self.herd.check_level_of(&definition).await?;
         let review = author.review(&definition).await;
         if !review.errors.is_empty() {
             return Err(invalid_definition(&review.errors));

@@ -8,15 +8,17 @@ use quorate_herd::{Assignment, Exchange, Exchanged, Progress, Receipt, Report};
 use serde_json::{Value, json};
 
 use crate::arn::{ACTIVITY, Arn};
+use crate::catalog::{Activity, key};
 use crate::exception::Exception;
 use crate::shape::Request;
 use crate::{Answer, Api, Caller, Need, Right};
 
 /// How many reports and activities a request may have, how many tasks it may ask for, and how long it may wait.
 pub(crate) const REPORTS_MAX: usize = 256;
-pub(crate) const ACTIVITIES_MAX: usize = 64;
+pub(crate) const ACTIVITIES_MAX: usize = 4_096;
 pub(crate) const TASKS_MAX: i64 = 64;
 pub(crate) const WAIT_MILLIS_MAX: i64 = 60_000;
+const READS_AT_ONCE: usize = 64;
 
 impl Api {
     pub(crate) async fn exchange_tasks(&self, request: Request, caller: &dyn Caller) -> Answer {
@@ -27,9 +29,7 @@ impl Api {
         }
         let reports: Vec<_> = request.list("reports").iter().map(report).collect::<Result<_, _>>()?;
         // A busy worker is spared these reads. It learns of a deletion when it next has nothing to report.
-        if reports.is_empty() {
-            try_join_all(activities.iter().map(|arn| self.activity(arn))).await?;
-        }
+        let missing = if reports.is_empty() { self.missing(&activities).await? } else { Vec::new() };
         let tasks_max = if activities.is_empty() { 0 } else { request.number("maxTasks").unwrap_or(1) };
         let exchange = Exchange {
             worker: request.owned("workerName"),
@@ -42,7 +42,24 @@ impl Api {
         let mut answer = json!({});
         answer["receipts"] = receipts.into_iter().map(name_of).collect();
         answer["tasks"] = assignments.into_iter().map(task).collect();
+        if !missing.is_empty() {
+            answer["missing"] = missing.into();
+        }
         Ok(answer.to_string())
+    }
+
+    /// The places of the activities that do not exist. It fails if none exists.
+    async fn missing(&self, activities: &[&str]) -> Result<Vec<usize>, Exception> {
+        let mut missing = Vec::new();
+        for (turn, some) in activities.chunks(READS_AT_ONCE).enumerate() {
+            let keys: Vec<_> = some.iter().map(|arn| key::activity(arn)).collect();
+            let found = try_join_all(keys.iter().map(|key| self.read::<Activity>(key))).await?;
+            missing.extend((0..some.len()).filter(|at| found[*at].is_none()).map(|at| turn * READS_AT_ONCE + at));
+        }
+        if let Some(first) = activities.first().filter(|_| missing.len() == activities.len()) {
+            self.activity(first).await?;
+        }
+        Ok(missing)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_herd::time::timeout;
-use quorate_herd::{Record, Summary};
+use quorate_herd::{Concern, Record, Summary};
 use quorate_states_language::execution::{Description, Input, Refusal, SKIP, Status};
 use quorate_states_language::json::without_nulls;
 use serde_json::{Value, json};
@@ -170,8 +170,8 @@ pub fn outcome(record: &Record, described: &Description, request: &Request) -> V
 }
 
 /// An execution in a list.
-pub fn item(summary: &Summary, map_run_arn: Option<&str>, parking_reason: Option<&str>) -> Value {
-    let parking_reason = parking_reason.filter(|_| summary.status == Status::Running);
+pub fn item(summary: &Summary, map_run_arn: Option<&str>, concern: Option<(Concern, &str)>) -> Value {
+    let reason = |wanted| Some(concern.filter(|it| it.0 == wanted && summary.status == Status::Running)?.1);
     without_nulls(json!({
         "executionArn": summary.arn,
         "stateMachineArn": summary.machine_arn,
@@ -184,7 +184,8 @@ pub fn item(summary: &Summary, map_run_arn: Option<&str>, parking_reason: Option
         "stateMachineAliasArn": summary.alias_arn,
         "redriveCount": summary.redrive_count,
         "redriveDate": summary.redriven.map(date),
-        "compensation": parking_reason.map(|reason| json!({"status": "PARKED", "reason": reason})),
+        "compensation": reason(Concern::Parked).map(|reason| json!({"status": "PARKED", "reason": reason})),
+        "stuck": reason(Concern::Stuck).map(|reason| json!({"reason": reason})),
     }))
 }
 

@@ -23,8 +23,7 @@ use crate::start::Order;
 use crate::wire::uuid;
 use crate::{Answer, Api, Caller, permission};
 
-/// How often, and with what pause, a task sends its request while the cluster is unavailable.
-const ATTEMPTS_MAX: usize = 240;
+/// The pause before a task sends its request again. It does so for as long as the cluster is unavailable.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// Whose habits the result has.
@@ -109,15 +108,14 @@ impl Api {
             operation,
             Operation::StartExecution | Operation::StartSyncExecution | Operation::RedriveExecution
         );
-        let (mut unknown, mut attempts) = (None, 0);
+        let mut unknown = None;
         loop {
-            attempts += 1;
             let request = Request::new(members.clone(), operation.members())?;
             let exception = match self.serve(operation, request, caller, Some(origin)).await {
                 Ok(answer) => return Ok(answer),
                 Err(exception) => exception,
             };
-            if attempts == ATTEMPTS_MAX || !exception.is_passing() || exception.is_unknown() && !is_idempotent {
+            if !exception.is_passing() || exception.is_unknown() && !is_idempotent {
                 // A later failure does not show that an earlier attempt had no effect.
                 return Err(unknown.unwrap_or(exception));
             }

@@ -11,6 +11,7 @@ mod activities;
 mod aliases;
 mod arn;
 mod catalog;
+mod concerns;
 mod definitions;
 mod deletion;
 mod exception;
@@ -22,9 +23,9 @@ mod machines;
 mod map_runs;
 mod operation;
 mod page;
-mod parked;
 mod permission;
 mod programs;
+mod redaction;
 mod schedules;
 mod search;
 mod shape;
@@ -42,7 +43,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use quorate_herd::time::sleep;
-use quorate_herd::{Herd, Invocation};
+use quorate_herd::{Concern, Herd, Invocation};
 use quorate_states_language::execution::CallFailure;
 use quorate_states_language::{Definition, ResultCheck};
 use serde_json::Value;
@@ -82,7 +83,7 @@ pub trait Caller: Send + Sync {
     fn account(&self) -> &str {
         DEFAULT_ACCOUNT
     }
-    /// The name of its user; `None` while authentication is off.
+    /// What identifies its user as the author of a definition; `None` while authentication is off.
     fn user(&self) -> Option<String>;
     /// What AWS's SDKs send as `amz-sdk-invocation-id`: the same for all attempts of one request.
     fn invocation_id(&self) -> Option<String> {
@@ -90,6 +91,11 @@ pub trait Caller: Send + Sync {
     }
     /// Fails unless the sender has what a request needs.
     fn check<'a>(&'a self, need: Need<'a>) -> BoxFuture<'a, Result<(), Exception>>;
+    /// Whether the sender has this, without the record of a refusal.
+    fn may<'a>(&'a self, need: Need<'a>) -> BoxFuture<'a, bool> {
+        Box::pin(async move { self.check(need).await.is_ok() })
+    }
+
     /// What speaks against running this definition here, with the sender's rights.
     fn review<'a>(&'a self, _definition: &'a Definition) -> BoxFuture<'a, Review> {
         Box::pin(async { Review::default() })
@@ -171,11 +177,17 @@ impl Api {
 
     /// Checks the permission and runs the handler. `origin` identifies a task that may send the same request again.
     async fn serve(&self, operation: Operation, request: Request, caller: &dyn Caller, origin: Option<u128>) -> Answer {
-        caller.check(permission::need(operation, &request)?).await?;
+        let need = permission::need(operation, &request)?;
+        let only_sees = matches!(need, Need::Machine(Right::See, _));
+        caller.check(need).await?;
         match operation {
             Operation::StartExecution => self.start_execution(request, origin).await,
             Operation::StartSyncExecution => self.start_sync_execution(request, origin).await,
             // The future of all other handlers is large, and starting an execution should not have to move it.
+            _ if only_sees => {
+                let answer = Box::pin(self.handle(operation, request, caller)).await?;
+                Ok(Box::pin(self.redact(answer, caller)).await)
+            }
             _ => Box::pin(self.handle(operation, request, caller)).await,
         }
     }
@@ -207,7 +219,7 @@ impl Api {
             ListExecutions | FindExecutions => self.list_executions(&request).await,
             ListMapRuns => self.list_map_runs(&request).await,
             ListOperations => self.list_operations(&request).await,
-            ListParkedExecutions => self.list_parked(&request).await,
+            ListParkedExecutions => self.list_concerned(&request, Concern::Parked).await,
             ListSchedules => self.list_schedules(&request).await,
             ListStateMachineAliases => self.list_aliases(&request).await,
             ListStateMachineVersions => self.list_versions(&request).await,

@@ -217,7 +217,7 @@ operations! {
         ],
         FindExecutions: [
             ANY_MACHINE, ANY_MAP_RUN, NAME_PART, NAME_PREFIX, NAME_EXACT, SINCE, UNTIL, PAGE_SIZE, PAGE_TOKEN,
-            optional("statusFilter", Enum(&["RUNNING", "SUCCEEDED", "FAILED", "TIMED_OUT", "ABORTED", "PARKED"])),
+            optional("statusFilter", Enum(&["RUNNING", "SUCCEEDED", "FAILED", "TIMED_OUT", "ABORTED", "PARKED", "STUCK"])),
         ],
         ListOperations: [required("resource", Text(1, 1024))],
         ListParkedExecutions: [optional("stateMachineArn", ARN), PAGE_SIZE, PAGE_TOKEN],

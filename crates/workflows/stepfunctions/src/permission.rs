@@ -2,7 +2,7 @@
 //!
 //! Whatever belongs to a state machine (versions, aliases, executions, map runs, schedules) has the machine's name in its ARN, so no
 //! decision reads the catalog, and a refusal does not show whether something exists. A task token is a capability: whoever has it may
-//! answer the task.
+//! answer the task, so `redaction` hides it from those who may only see.
 
 use crate::arn::{ACTIVITY, Arn, EXECUTION, EXPRESS, MACHINE, MAP_RUN};
 use crate::exception::Exception;
@@ -91,10 +91,10 @@ pub(crate) fn need(operation: Operation, request: &Request) -> Result<Need<'_>, 
         FindExecutions | CountExecutions => match (request.get("stateMachineArn"), request.get("mapRunArn")) {
             (Some(_), None) => on(See, "stateMachineArn", &[MACHINE]),
             (None, None) => Ok(Need::Machine(See, None)),
-            // The list of parked executions knows no map runs, and would show those of all machines.
-            (None, Some(_)) if request.optional("statusFilter") != Some("PARKED") => on(See, "mapRunArn", &[MAP_RUN]),
+            // The lists of parked and stuck executions know no map runs, and would show those of all machines.
+            (None, Some(_)) if crate::search::concern(request).is_none() => on(See, "mapRunArn", &[MAP_RUN]),
             (_, Some(_)) => {
-                Err(Exception::validation("A map run goes with neither a state machine nor the status PARKED"))
+                Err(Exception::validation("A map run goes with neither a state machine nor the status PARKED or STUCK"))
             }
         },
         // The handler takes the first of these that is given.

@@ -1,7 +1,7 @@
 //! Lists and counts executions: `ListExecutions`, and our own `FindExecutions` and `CountExecutions`, which also take all state machines
 //! at once, a name or a part of one, and times.
 
-use quorate_herd::Filter;
+use quorate_herd::{Concern, Filter};
 use quorate_states_language::execution::Status;
 use serde_json::{Value, json};
 
@@ -22,8 +22,8 @@ const STATUSES: [Status; 5] = [Status::Running, Status::Succeeded, Status::Faile
 impl Api {
     pub(crate) async fn list_executions(&self, request: &Request) -> Answer {
         let (map_run_arn, status_name) = (request.optional("mapRunArn"), request.optional("statusFilter"));
-        if status_name == Some("PARKED") {
-            return self.list_parked(request).await;
+        if let Some(concern) = concern(request) {
+            return self.list_concerned(request, concern).await;
         }
         let group = self.group(request).await?;
         if status_name == Some("PENDING_REDRIVE") && map_run_arn.is_none() {
@@ -41,9 +41,9 @@ impl Api {
         };
         let groups: Vec<_> = groups.iter().map(String::as_str).collect();
         let (summaries, cursor) = self.herd.executions(&groups, &filter, page.position.as_deref(), page.size).await?;
-        let reasons = self.herd.parking_reasons(&summaries).await;
-        let described = summaries.iter().zip(&reasons);
-        let items: Value = described.map(|(summary, reason)| item(summary, map_run_arn, reason.as_deref())).collect();
+        let reasons = self.herd.reasons(Concern::Parked, &summaries).await;
+        let described = summaries.iter().zip(reasons.iter().map(|reason| Some((Concern::Parked, reason.as_deref()?))));
+        let items: Value = described.map(|(summary, concern)| item(summary, map_run_arn, concern)).collect();
         answer(json!({"executions": items, "nextToken": cursor.map(|cursor| page.token(&cursor))}))
     }
 
@@ -77,6 +77,15 @@ impl Api {
             return Err(Exception::validation(message));
         }
         Ok(machines.into_iter().filter(|it| !it.value.is_express).map(|it| it.value.id).collect())
+    }
+}
+
+/// The list of its own that a request wants.
+pub fn concern(request: &Request) -> Option<Concern> {
+    match request.optional("statusFilter")? {
+        "PARKED" => Some(Concern::Parked),
+        "STUCK" => Some(Concern::Stuck),
+        _ => None,
     }
 }
 

@@ -3,8 +3,6 @@
 //! The node that is asked reads the file at each such start, so an edit counts at once. The execution then carries its case, and no
 //! other node needs the file.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -58,15 +56,8 @@ pub fn split(target: &str) -> (&str, Option<&str>) {
 /// # Errors
 /// Why the file cannot serve as one.
 pub fn read_mock_file(path: &Path) -> Result<Value, String> {
-    let mut text = String::new();
-    let file = File::open(path).map_err(|error| error.to_string())?;
-    let bytes =
-        file.take(MOCK_FILE_BYTES_MAX as u64 + 1).read_to_string(&mut text).map_err(|error| error.to_string())?;
-    if bytes > MOCK_FILE_BYTES_MAX {
-        return Err(format!("it has more than {MOCK_FILE_BYTES_MAX} bytes"));
-    }
-    let file: Value = serde_json::from_str(text.trim_start_matches('\u{feff}'))
-        .map_err(|error| format!("it is not JSON: {error}"))?;
+    let text = quorate_text_file::read(path, MOCK_FILE_BYTES_MAX).map_err(|error| error.to_string())?;
+    let file: Value = serde_json::from_str(&text).map_err(|error| format!("it is not JSON: {error}"))?;
     if file["StateMachines"].is_object() { Ok(file) } else { Err("it has no StateMachines".to_owned()) }
 }
 

@@ -9,12 +9,12 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use quorate_client::worker::Failure;
+use quorate_job::Job;
 use quorate_states_language::execution::{WORKER_FAILED, WORKER_KILLED};
 use quorate_states_language::json::{self, DATA_BYTES_MAX};
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::Signal;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
-use tokio::process::{Child, Command};
-use tokio::time::timeout;
+use tokio::process::Command;
 
 use crate::{Report, Reporter};
 
@@ -26,53 +26,34 @@ const CAUSE_BYTES_MAX: usize = 8192;
 const ERROR_BYTES_MAX: usize = 256;
 
 /// A command. If it is dropped before it has finished, it is killed with all that it has started.
-pub(crate) struct Running {
-    child: Child,
-    group: Option<Pid>,
-}
+pub(crate) struct Running(Job);
 
 impl Running {
     pub fn start(mut command: Command, operation_id: &str) -> Result<Self, Failure> {
         command.env("QUORATE_OPERATION_ID", operation_id).process_group(0);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let child = command
-            .spawn()
-            .map_err(|error| Failure::refused(WORKER_FAILED, format!("cannot start the command: {error}")))?;
-        let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
-        Ok(Self { child, group })
+        let failed = |error| Failure::refused(WORKER_FAILED, format!("cannot start the command: {error}"));
+        Job::start(&mut command).map(Self).map_err(failed)
     }
 
     /// Gives the command its input, and waits for the task's output.
     pub async fn finish(&mut self, input: &str, report: &Reporter) -> Result<String, Failure> {
-        let pipes = self.child.stdin.take().zip(self.child.stdout.take()).zip(self.child.stderr.take());
-        let ((mut stdin, stdout), stderr) = pipes.ok_or_else(|| Failure::unknown("the command has no pipes"))?;
+        let (mut stdin, stdout, stderr) = self.0.pipes().ok_or_else(|| Failure::unknown("the command has no pipes"))?;
         let feed = async move {
             let _ = stdin.write_all(format!("{input}\n").as_bytes()).await; // it need not read its input
         };
         // Room for the line breaks and indentation of a result that fits without them.
-        let ((), output, errors) = tokio::join!(feed, tail(stdout, 16 * DATA_BYTES_MAX), tail(stderr, CAUSE_BYTES_MAX));
-        let status = self.child.wait().await?;
-        self.group = None;
+        let (output, errors) = (tail(stdout, 16 * DATA_BYTES_MAX), tail(stderr, CAUSE_BYTES_MAX));
+        let ((), output, errors, status) = tokio::join!(feed, output, errors, self.0.wait());
         let errors = String::from_utf8_lossy(&errors?.0).trim().to_owned();
         if !errors.is_empty() {
             report(Report::ErrorOutput(&errors));
         }
-        outcome(status, output?, errors)
+        outcome(status?, output?, errors)
     }
 
     pub async fn terminate(&mut self) {
-        if let Some(group) = self.group {
-            let _ = kill_process_group(group, Signal::TERM); // it may have ended
-            let _ = timeout(GRACE, self.child.wait()).await;
-        }
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        if let Some(group) = self.group {
-            let _ = kill_process_group(group, Signal::KILL); // it may have ended
-        }
+        let _ = self.0.stop(GRACE).await; // its task is over, however it ends
     }
 }
 

@@ -4,8 +4,8 @@
 //! |-------------------------------|-----------------------------------------------------------------|
 //! | a task arrives                | confirm it, and start the command with the input                |
 //! | the task is cancelled         | it has timed out or was stopped: end the command                |
-//! | the first SIGINT or SIGTERM   | take no more tasks, and finish those that run                   |
-//! | the second                    | kill the commands and end; their tasks time out                 |
+//! | SIGINT, SIGTERM or SIGHUP     | take no more tasks, and finish those that run                   |
+//! | a second such signal          | kill the commands and end; their tasks time out                 |
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +15,8 @@ use futures_util::future::LocalBoxFuture;
 use quorate_client::Error;
 use quorate_client::worker::{Event, Failure, Outcome, Task};
 use quorate_cluster_client::START;
+use quorate_job::StopSignals;
 use tokio::process::Command;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc};
 
 use crate::command::Running;
@@ -60,13 +60,12 @@ pub enum Report<'a> {
 /// Runs a worker until it has done its count of tasks, or is interrupted.
 ///
 /// # Errors
-/// When the activity does not exist, the user may not take its tasks, or a second signal comes.
+/// When the user may not take the tasks, or a second signal comes.
 #[must_use]
 pub fn run(api: &StepFunctions, settings: WorkerSettings) -> LocalBoxFuture<'_, anyhow::Result<()>> {
     Box::pin(async move {
         let WorkerSettings { activity_arn, concurrency, count, heartbeat, command, report } = settings;
-        let mut interrupt = signal(SignalKind::interrupt())?;
-        let mut terminate = signal(SignalKind::terminate())?;
+        let mut signals = StopSignals::new()?;
         let host: String = rustix::system::uname().nodename().to_string_lossy().chars().take(64).collect();
         // Each task holds a sender, so the channel closes when all commands have ended or were killed.
         let (alive, mut all_ended) = mpsc::channel::<()>(1);
@@ -85,10 +84,7 @@ pub fn run(api: &StepFunctions, settings: WorkerSettings) -> LocalBoxFuture<'_, 
         let stop = Notify::new();
         let two_signals = async {
             for _ in 0..2 {
-                tokio::select! {
-                    _ = interrupt.recv() => {}
-                    _ = terminate.recv() => {}
-                }
+                signals.next().await;
                 stop.notify_one();
             }
         };
@@ -130,6 +126,12 @@ fn tell(event: Event<'_>, report: &Reporter, note: fn(&str)) {
             report(Report::Ended { operation_id, outcome, detail });
         }
         Event::Unreachable(why) => note(&format!("no node answers ({why}). {START}. Trying again")),
+        Event::Missing(activity) => {
+            let name = activity.rsplit(':').next().unwrap_or(activity);
+            note(&format!(
+                "the activity {name} does not exist yet. `quorate workflow create` creates those of a definition. Waiting"
+            ));
+        }
         _ => {} // the library may tell more than a user of the command needs
     }
 }
@@ -137,7 +139,6 @@ fn tell(event: Event<'_>, report: &Reporter, note: fn(&str)) {
 /// Words a refusal as the other commands of workflows do.
 fn explain(error: Error) -> anyhow::Error {
     let name = match &error {
-        Error::Refused { status: 404, .. } => "ActivityDoesNotExist",
         Error::PermissionDenied(_) => "AccessDeniedException",
         _ => return error.into(),
     };

@@ -14,6 +14,10 @@ use serde_json::Value;
 use crate::review::review_here;
 use crate::tasks::{NodeTasks, call_of};
 
+const OF_WORKERS: [&str; 5] =
+    ["ExchangeTasks", "GetActivityTask", "SendTaskSuccess", "SendTaskFailure", "SendTaskHeartbeat"];
+const STARTS: [&str; 2] = ["StartExecution", "StartSyncExecution"];
+
 pub(crate) struct Sender<'t> {
     tasks: &'t NodeTasks,
     call: Call,
@@ -31,20 +35,21 @@ impl<'t> Sender<'t> {
         region: String,
         account: String,
     ) -> Result<Self, Exception> {
-        let user = tasks.frontend.auth.user_of(&caller).await.map_err(|error| exception(&error))?;
+        let user = tasks.frontend.auth.author_of(&caller).await.map_err(|error| exception(&error))?;
         Ok(Self { tasks, call: Call { caller, ..Call::default() }, user, region, account, invocation_id: None })
     }
 
-    /// Counts an operation that begins new work for the user's rate. A refusal of any other would only delay work that goes on.
-    pub fn admit(&self, target: &str) -> Result<(), Exception> {
-        let begins_work =
-            matches!(target.rsplit('.').next(), Some("StartExecution" | "StartSyncExecution" | "TestState"));
-        match &self.user {
-            Some(user) if begins_work => {
-                self.tasks.frontend.tenants.admit_user(user).map_err(|error| exception(&error))
-            }
-            _ => Ok(()),
+    /// Counts a request of so many bytes for the user's rate, and starts nothing for a user who is over the quota. What workers send is
+    /// never refused, since that would only let tasks time out.
+    pub fn admit(&self, target: &str, bytes: usize) -> Result<(), Exception> {
+        let (gate, operation) = (&self.tasks.frontend.gate, target.rsplit('.').next().unwrap_or_default());
+        if OF_WORKERS.contains(&operation) {
+            return Ok(());
         }
+        if STARTS.contains(&operation) {
+            gate.check_quota(&self.call.caller).map_err(|error| exception(&error))?;
+        }
+        gate.enter(self.call.caller.clone(), bytes).map(drop).map_err(|error| exception(&error))
     }
 
     pub fn author_of(tasks: &'t NodeTasks, invocation: &Invocation) -> Self {
@@ -79,23 +84,12 @@ impl quorate_stepfunctions::Caller for Sender<'_> {
     }
 
     fn check<'a>(&'a self, need: Need<'a>) -> BoxFuture<'a, Result<(), Exception>> {
-        // Only the pattern `*` matches the empty name.
-        let on = |right, resource, name: Option<&'a str>| {
-            let verb = match right {
-                Right::See => Verb::See,
-                Right::Run => Verb::Run,
-                Right::Change => Verb::Change,
-            };
-            Action::On(verb, resource, name.unwrap_or_default())
-        };
-        let action = match need {
-            Need::User => Action::Use,
-            Need::Machine(right, name) => on(right, Resource::Workflow, name),
-            Need::Activity(right, name) => on(right, Resource::Activity, name),
-        };
-        Box::pin(async move {
-            self.tasks.frontend.gate.authorize(&self.call, action).await.map(drop).map_err(|error| exception(&error))
-        })
+        let checking = self.tasks.frontend.gate.authorize(&self.call, action(need));
+        Box::pin(async move { checking.await.map(drop).map_err(|error| exception(&error)) })
+    }
+
+    fn may<'a>(&'a self, need: Need<'a>) -> BoxFuture<'a, bool> {
+        Box::pin(self.tasks.frontend.gate.allows(&self.call.caller, action(need)))
     }
 
     fn review<'a>(&'a self, definition: &'a Definition) -> BoxFuture<'a, Review> {
@@ -114,6 +108,20 @@ impl quorate_stepfunctions::Caller for Sender<'_> {
     }
 }
 
+fn action(need: Need<'_>) -> Action<'_> {
+    let (right, resource, name) = match need {
+        Need::User => return Action::Use,
+        Need::Machine(right, name) => (right, Resource::Workflow, name),
+        Need::Activity(right, name) => (right, Resource::Activity, name),
+    };
+    let verb = match right {
+        Right::See => Verb::See,
+        Right::Run => Verb::Run,
+        Right::Change => Verb::Change,
+    };
+    Action::On(verb, resource, name.unwrap_or_default()) // only the pattern `*` matches the empty name
+}
+
 /// A refusal of credentials or permissions, under the name that AWS's clients know.
 #[must_use]
 pub fn exception(error: &Error) -> Exception {
@@ -123,6 +131,7 @@ pub fn exception(error: &Error) -> Exception {
         Error::InvalidSignature => (403, "InvalidSignatureException"),
         Error::PermissionDenied | Error::Users(_) => (403, "AccessDeniedException"),
         Error::OverRate { .. } => (400, "ThrottlingException"),
+        Error::UserOverQuota => (400, "ExecutionLimitExceeded"),
         _ => (503, "ServiceUnavailable"),
     };
     Exception::new(status, name, error.to_string())

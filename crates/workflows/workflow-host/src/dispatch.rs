@@ -1,6 +1,10 @@
 //! Hands what the engine asks for to the API of Step Functions, with the author as its sender, or to the tasks.
 
+use std::time::Duration;
+
 use futures_util::future::BoxFuture;
+use quorate_frontend::Error;
+use quorate_frontend::auth::Caller;
 use quorate_herd::{Error as HerdError, Invocation, LockHolder, Spool, Tasks};
 use quorate_states_language::execution::{CallFailure, Export, Reading};
 use serde_json::Value;
@@ -10,6 +14,13 @@ use crate::stores::classified;
 use crate::tasks::{NodeTasks, integrations, locks};
 
 impl Tasks for NodeTasks {
+    fn admit(&self, author: &str) -> Result<(), Duration> {
+        match self.frontend.gate.enter(Caller::author(author).uncounted(), 0) {
+            Err(Error::OverRate { wait_ms, .. }) => Err(Duration::from_millis(wait_ms.into())),
+            _ => Ok(()),
+        }
+    }
+
     fn invoke(&self, invocation: Invocation) -> BoxFuture<'_, Result<Value, CallFailure>> {
         Box::pin(async move {
             if let Some(outcome) = self.api.invoke(&invocation, &Sender::author_of(self, &invocation)).await {

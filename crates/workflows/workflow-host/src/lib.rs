@@ -33,7 +33,7 @@ mod stores;
 mod tasks;
 
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
@@ -52,6 +52,7 @@ pub use quorate_stepfunctions::{DEFAULT_ACCOUNT, Exception, Review, read_mock_fi
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use caller::Sender;
 pub use caller::exception;
@@ -70,6 +71,8 @@ const REQUEST_KIB_MIN: usize = 8;
 /// How many threads evaluate long steps and wait for JSONata. Tests of states, parses and graphs take at most fourteen of them.
 const BLOCKING_THREADS_MAX: usize = 20;
 
+/// A stop that waits for longer than this says so.
+const QUIET_STOP_MAX: Duration = Duration::from_secs(1);
 /// Names the mock file if the settings do not, as for Step Functions Local.
 const MOCK_FILE_VARIABLE: &str = "SFN_MOCK_CONFIG";
 
@@ -185,7 +188,7 @@ impl Workflows {
             let answer = async move {
                 let mut sender = Sender::identified(&tasks, request.caller, request.region, account).await?;
                 sender.invocation_id = request.invocation_id;
-                sender.admit(&request.target)?;
+                sender.admit(&request.target, request.body.len())?;
                 if Api::only_reads(&request.target) {
                     let is_used = stores::exists(&tasks.frontend, quorate_herd::FIRST_SHARD).await;
                     if !is_used.map_err(|error| exception(&error.of_read()))? {
@@ -213,6 +216,8 @@ impl Workflows {
         page.gauge("quorate_workflow_executions_running", "Unfinished executions of the cluster.", counts.running);
         let help = "Executions of the cluster whose compensation waits for a person.";
         page.gauge("quorate_workflow_executions_parked", help, counts.parked);
+        let help = "Executions of the cluster that have made no progress for `stuck_after_ms`.";
+        page.gauge("quorate_workflow_executions_stuck", help, counts.stuck);
         page.gauge("quorate_workflow_tasks_queued", "Tasks that wait for a worker.", counts.queued);
         page.counter("quorate_workflow_steps_total", "Steps of executions that this node committed.", counts.steps);
     }
@@ -221,6 +226,29 @@ impl Workflows {
     #[must_use]
     pub fn parked_count(&self) -> u64 {
         self.started().map_or(0, |engine| engine.herd.counts().parked)
+    }
+
+    /// How many executions of the cluster have made no progress for a set time, as far as this node knows.
+    #[must_use]
+    pub fn stuck_count(&self) -> u64 {
+        self.started().map_or(0, |engine| engine.herd.counts().stuck)
+    }
+
+    /// Starts no more calls, and lets those under way finish, until `stop_grace_ms` after `told`: the time when the node was told to stop.
+    pub async fn finish_calls(&self, told: Instant) {
+        let Some(Engine { runtime, herd, .. }) = self.started() else { return };
+        let (herd, grace) = (herd.clone(), Duration::from_millis(self.0.config.stop_grace_ms));
+        let mut finishing = runtime.spawn(async move { herd.finish_calls().await });
+        let left = || grace.saturating_sub(told.elapsed());
+        if timeout(left().min(QUIET_STOP_MAX), &mut finishing).await.is_ok() {
+            return;
+        }
+        tracing::info!("the node waits up to {} s for the calls of workflows that it has begun", left().as_secs());
+        if timeout(left(), finishing).await.is_err() {
+            tracing::warn!(
+                "calls of workflows are cut off, and the next head makes them again: raise `stop_grace_ms` in [workflows] to wait for them"
+            );
+        }
     }
 
     fn started(&self) -> Option<&Engine> {
@@ -238,7 +266,8 @@ impl Shared {
         let runtime = builder.enable_all().max_blocking_threads(BLOCKING_THREADS_MAX).build();
         let runtime = runtime.map_err(|error| error.to_string())?;
         let (handle, frontend) = (runtime.handle().clone(), (self.new_frontend)());
-        let cluster = Arc::new(stores::NodeCluster { frontend: frontend.clone(), shard_count: self.config.shards });
+        let (shard_count, stuck_after) = (self.config.shards, Duration::from_millis(self.config.stuck_after_ms));
+        let cluster = Arc::new(stores::NodeCluster { frontend: frontend.clone(), shard_count, stuck_after });
         let herd = Herd::new(cluster, Some(self.sandbox.clone()), Duration::from_millis(self.config.retention_ms));
         let mock_file = self.config.mock_file.clone().or_else(|| std::env::var_os(MOCK_FILE_VARIABLE).map(Into::into));
         let api = Api::new(herd.clone()).with_mock_file(mock_file);

@@ -16,6 +16,7 @@ use quorate_runtime::clock;
 pub(crate) struct NodeCluster {
     pub frontend: Frontend,
     pub shard_count: Option<u32>,
+    pub stuck_after: Duration,
 }
 
 struct Shard(Internal);
@@ -48,6 +49,10 @@ impl Cluster for NodeCluster {
 
     fn retention(&self) -> Option<Duration> {
         self.frontend.mounts.directory().borrow().state.settings.time(Setting::WorkflowRetention)
+    }
+
+    fn stuck_after(&self) -> Duration {
+        self.stuck_after
     }
 
     fn level(&self) -> u32 {
@@ -111,6 +116,7 @@ pub(crate) fn classified(error: Error) -> HerdError {
         Error::NoLeader
         | Error::KeyspaceLeaderless(_)
         | Error::TooManyRequests
+        | Error::OverRate { .. }
         | Error::TooManyOperationIds
         | Error::LogFull
         | Error::KeysMoved

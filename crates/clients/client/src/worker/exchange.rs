@@ -25,6 +25,8 @@ const WAIT: Duration = Duration::from_secs(20);
 const POLL_WAIT: Duration = Duration::from_secs(60);
 /// The pause after no node has answered.
 pub(super) const OUTAGE_PAUSE: Duration = Duration::from_millis(250);
+/// The pause after a node has said that none of the activities exists.
+const ABSENCE_PAUSE: Duration = Duration::from_secs(1);
 /// What the ARN of an activity begins with at a node of an earlier release.
 const ARN_PREFIX: &str = "arn:aws:states:us-east-1:000000000000:activity:";
 
@@ -34,6 +36,7 @@ pub(super) struct Link {
     /// The endpoints that have the route, until they fail.
     current: Mutex<BTreeSet<String>>,
     is_outage_told: AtomicBool,
+    is_absence_told: AtomicBool,
 }
 
 pub(super) struct Request {
@@ -52,6 +55,9 @@ pub(super) struct Report {
 pub(super) struct Answer {
     pub receipts: Vec<Receipt>,
     pub tasks: Vec<Assignment>,
+    /// The places of the activities that do not exist.
+    #[serde(default)]
+    missing: Vec<usize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -85,7 +91,7 @@ enum Setback {
 
 impl Link {
     pub fn new(worker: Worker) -> Self {
-        Self { worker, current: Mutex::default(), is_outage_told: AtomicBool::new(false) }
+        Self { worker, current: Mutex::default(), is_outage_told: false.into(), is_absence_told: false.into() }
     }
 
     /// Asks until a node answers or refuses.
@@ -98,7 +104,13 @@ impl Link {
                     Ok(answer) => {
                         failover.on_answer();
                         self.is_outage_told.store(false, Ordering::Relaxed);
+                        self.tell_missing(answer.missing.iter().filter_map(|at| self.worker.activities.get(*at)));
                         return Ok(answer);
+                    }
+                    Err(Setback::Refused(Error::Refused { status: 404, .. })) if request.reports.is_empty() => {
+                        self.tell_missing(self.worker.activities.iter());
+                        sleep(ABSENCE_PAUSE).await;
+                        return Ok(Answer::default());
                     }
                     Err(Setback::Refused(error)) => return Err(error),
                     Err(Setback::Missed(miss, why)) => {
@@ -111,6 +123,13 @@ impl Link {
                 (self.worker.listener)(Event::Unreachable(&failover.reasons()));
             }
             sleep(OUTAGE_PAUSE).await;
+        }
+    }
+
+    fn tell_missing<'a>(&self, missing: impl Iterator<Item = &'a String>) {
+        let mut missing = missing.peekable();
+        if missing.peek().is_some() && !self.is_absence_told.swap(true, Ordering::Relaxed) {
+            missing.for_each(|activity| (self.worker.listener)(Event::Missing(activity)));
         }
     }
 
@@ -172,7 +191,7 @@ impl Link {
                 _ => return Err(Setback::of(&response)),
             });
         }
-        Ok(Answer { receipts, tasks: Vec::new() })
+        Ok(Answer { receipts, tasks: Vec::new(), missing: Vec::new() })
     }
 
     async fn poll(&self, endpoint: &str) -> Result<Answer, Setback> {
@@ -189,7 +208,7 @@ impl Link {
         }
         // A poll that ends without a task has no members.
         let task = serde_json::from_slice(response.body()).ok();
-        Ok(Answer { receipts: Vec::new(), tasks: Vec::from_iter(task) })
+        Ok(Answer { receipts: Vec::new(), tasks: Vec::from_iter(task), missing: Vec::new() })
     }
 
     async fn call(

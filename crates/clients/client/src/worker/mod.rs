@@ -66,6 +66,8 @@ pub enum Event<'a> {
     },
     /// No node answers, for this reason. The worker keeps asking, and says this once for each outage.
     Unreachable(&'a str),
+    /// This activity does not exist. The worker takes its tasks as soon as it does, and says this once.
+    Missing(&'a str),
 }
 
 /// How a task has ended.
@@ -171,7 +173,7 @@ impl Worker {
     /// Dropping the future drops the functions that run, and their tasks stay open until they time out.
     ///
     /// # Errors
-    /// When it has no activity, an activity does not exist, or the user may not run it. The tasks that had begun are finished first.
+    /// When it has no activity, or the user may not run one. The tasks that had begun are finished first.
     pub async fn run_until(self, stop: impl Future) -> Result<(), Error> {
         if self.activities.is_empty() {
             return Err(Error::invalid("give the worker an activity"));

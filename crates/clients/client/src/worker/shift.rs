@@ -224,7 +224,7 @@ impl Shift {
     fn on_answer(&mut self, sent: Sent, answer: Result<Answer, Error>) {
         self.asked_count -= sent.tasks_max;
         self.ending_count -= sent.result_count();
-        let Answer { receipts, tasks } = match answer {
+        let Answer { receipts, tasks, .. } = match answer {
             Ok(answer) => answer,
             Err(refusal) => return self.on_refusal(sent, refusal),
         };

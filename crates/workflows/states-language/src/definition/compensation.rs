@@ -1,4 +1,4 @@
-//! Reads the fields that AWS does not have: `OperationId`, `Affects`, `Combines`, `Compensate`, `Pivot`, `Lock` and `Saga`.
+//! Reads the fields that AWS does not have: `OperationId`, `Affects`, `Combines`, `Compensate`, `Pivot`, `AtMostOnce`, `Lock` and `Saga`.
 //! In a JSONPath state, a name is computed as in a payload template: `"OperationId.$": "$.order"`.
 
 use alloc::format;
@@ -118,7 +118,8 @@ impl Parser<'_> {
         }
     }
 
-    pub(super) fn compensate_or_pivot(&mut self, object: &mut Object) -> (Option<Compensate>, bool) {
+    /// `unknown` is the default of `Unknown`.
+    pub(super) fn compensate_or_pivot(&mut self, object: &mut Object, unknown: Unknown) -> (Option<Compensate>, bool) {
         let (field, is_pivot) = (object.take("Compensate"), self.flag(object, "Pivot"));
         if field.is_some() && is_pivot {
             self.refuse(&object.at, "A 'Pivot' is never compensated, so it cannot have 'Compensate'");
@@ -129,10 +130,11 @@ impl Parser<'_> {
                 "'Compensate' and 'Pivot' are not supported within a DISTRIBUTED Map: use the mode INLINE",
             );
         }
-        (field.and_then(|field| self.with_operation(field, Self::compensate)), is_pivot)
+        let read = |parser: &mut Self, object: &mut Object| parser.compensate(object, unknown);
+        (field.and_then(|field| self.with_operation(field, read)), is_pivot)
     }
 
-    fn compensate(&mut self, object: &mut Object) -> Option<Compensate> {
+    fn compensate(&mut self, object: &mut Object, default: Unknown) -> Option<Compensate> {
         let word = self.word(object, "Unknown", &["RETRY", "QUERY_THEN_UNDO", "UNDO_ANYWAY", "PARK"]);
         let unknown = match word {
             Some("QUERY_THEN_UNDO") => {
@@ -141,13 +143,15 @@ impl Parser<'_> {
             }
             Some("UNDO_ANYWAY") => Unknown::UndoAnyway,
             Some("PARK") => Unknown::Park,
-            _ => Unknown::Retry,
+            Some(_) => Unknown::Retry,
+            None => default,
         };
         Some(Compensate {
             resource: self.resource(object)?,
             arguments: self.arguments(object),
             retriers: self.retriers(object),
             timeout_seconds: self.count(object, "TimeoutSeconds", 1..=SECONDS_MAX),
+            heartbeat_seconds: self.count(object, "HeartbeatSeconds", 1..=SECONDS_MAX),
             unknown,
         })
     }

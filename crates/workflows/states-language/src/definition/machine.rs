@@ -52,6 +52,15 @@ impl Definition {
         self.states.values().any(|state| state.language == Language::Jsonata)
     }
 
+    /// A field that it has, and that came with [`Version::FOURTH`](crate::execution::Version::FOURTH).
+    pub fn field_of_fourth_version(&self) -> Option<&'static str> {
+        self.states.values().find_map(|state| match &state.kind {
+            Kind::Task(task) if task.is_at_most_once => Some("AtMostOnce"),
+            Kind::Task(task) => task.compensate.as_ref()?.heartbeat_seconds.map(|_| "HeartbeatSeconds in Compensate"),
+            _ => None,
+        })
+    }
+
     /// The ARNs of the activities that its tasks and their compensations call.
     pub fn activities(&self) -> BTreeSet<&str> {
         let mut resources = Vec::new();

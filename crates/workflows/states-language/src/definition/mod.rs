@@ -160,6 +160,8 @@ pub struct Task {
     pub compensate: Option<Compensate>,
     /// `Pivot`: once this task has succeeded, nothing is compensated.
     pub is_pivot: bool,
+    /// `AtMostOnce`: only its `Retry` or a person repeats it.
+    pub is_at_most_once: bool,
 }
 
 /// What a task calls. The names are a stored format.
@@ -231,6 +233,8 @@ pub struct Compensate {
     pub retriers: Vec<Retrier>,
     /// `TimeoutSeconds` of one attempt.
     pub timeout_seconds: Option<u64>,
+    /// `HeartbeatSeconds`; by default that of the task.
+    pub heartbeat_seconds: Option<u64>,
     /// `Unknown`.
     pub unknown: Unknown,
 }

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 use super::object::{Field, Object};
 use super::parser::Parser;
-use super::{Catcher, Pattern, Resource, Retrier, Task};
+use super::{Catcher, Pattern, Resource, Retrier, Task, Unknown};
 use crate::expression::Template;
 
 /// The limit of all durations, and of attempts. Source: the developer guide.
@@ -28,7 +28,9 @@ impl Parser<'_> {
         let credentials = object.take("Credentials").and_then(|field| self.credentials(field));
         let operation_id = self.name_template(object, "OperationId");
         let (affects, combines) = (self.affects(object), self.combines(object));
-        let (compensate, is_pivot) = self.compensate_or_pivot(object);
+        let is_at_most_once = self.flag(object, "AtMostOnce");
+        let unknown = if is_at_most_once { Unknown::Park } else { Unknown::Retry };
+        let (compensate, is_pivot) = self.compensate_or_pivot(object, unknown);
         Some(Task {
             location: object.at.absolute.clone(),
             resource: resource?,
@@ -40,6 +42,7 @@ impl Parser<'_> {
             combines,
             compensate,
             is_pivot,
+            is_at_most_once,
         })
     }
 

@@ -9,7 +9,9 @@ use serde_json::{Value, json};
 
 use super::branch::{Branch, Chore, Errand, Phase, ROOT, Stage, value};
 use super::map_run::child_name;
-use super::{ActivityTask, Agenda, Call, Description, Execution, Mutant, OperationState, Start, Status, TaskId};
+use super::{
+    ActivityTask, Agenda, Call, Callee, Description, Execution, Mutant, OperationState, Start, Status, TaskId,
+};
 use crate::definition::Resource;
 use crate::json;
 
@@ -44,6 +46,23 @@ impl Execution {
             _ => None,
         });
         attempts.max()
+    }
+
+    /// The calls of which it matters whether they are made twice: those that leave the cluster, and those of the ledger.
+    pub fn calls_to_account_for(&self) -> Vec<(TaskId, Callee)> {
+        let accountable = |branch: &Branch| {
+            let attempt = branch.attempt().filter(|it| it.stage == Stage::Calling && !self.follows_child(branch))?;
+            let callee = Callee::of(&attempt.resource);
+            let is_open = || self.ledger.iter().any(|it| it.entered == branch.entered && !it.is_in_doubt());
+            (callee.is_external() || is_open()).then_some((attempt.task, callee))
+        };
+        self.branches.values().filter_map(accountable).collect()
+    }
+
+    /// Whom this call goes to, if it is the request of a task.
+    pub fn callee_of(&self, task: TaskId) -> Option<Callee> {
+        let mut attempts = self.branches.values().filter_map(Branch::attempt);
+        attempts.find(|it| it.task == task && it.stage == Stage::Calling).map(|it| Callee::of(&it.resource))
     }
 
     /// What a worker gets for a task that is offered or claimed.

@@ -25,6 +25,9 @@ use super::{CallFailure, Callee, JOB_PREFIX, Refusal, TaskId, Verdict, jobs};
 use crate::definition::{Pattern, Resource};
 use crate::json::{self, DATA_BYTES_MAX};
 
+/// Begins the cause of a worker's result that is no JSON, or beyond its limits.
+pub(super) const UNUSABLE: &str = "The task's result is not usable";
+
 /// How an attempt ended.
 pub(super) enum Outcome {
     Done(Value),
@@ -103,19 +106,24 @@ impl Run<'_, '_> {
         };
         self.emit(id, kind, details.number("timeoutInSeconds", seconds));
         if attempt.stage == Stage::Calling {
-            match attempt.event(["", "LambdaFunctionStarted", "TaskStarted"]) {
-                (kind, _) if matches!(attempt.resource, Resource::Lambda(_)) => self.emit(id, kind, Details::NONE),
-                (kind, details) => self.emit(id, kind, details),
-            };
-            attempt.deadline = seconds.map(|seconds| self.after(seconds));
-            let heartbeat_seconds = heartbeat_seconds.filter(|_| waits_for_token(&attempt.resource));
-            attempt.heartbeat_deadline = heartbeat_seconds.map(|seconds| self.after(seconds));
+            self.start_call(id, &mut attempt);
         }
         let mocked = self.execution.mocked_attempt(id).map(|mocked| (mocked, attempt.clone()));
         self.suspend(id, Phase::Attempting(Box::new(attempt)));
         if let Some((mocked, attempt)) = mocked {
             self.answer_with_mock(id, &attempt, mocked);
         }
+    }
+
+    /// Writes the event of a call that is about to be made, and starts its timers.
+    pub fn start_call(&mut self, id: BranchId, attempt: &mut Attempt) {
+        match attempt.event(["", "LambdaFunctionStarted", "TaskStarted"]) {
+            (kind, _) if matches!(attempt.resource, Resource::Lambda(_)) => self.emit(id, kind, Details::NONE),
+            (kind, details) => self.emit(id, kind, details),
+        };
+        attempt.deadline = attempt.timeouts.seconds.map(|seconds| self.after(seconds));
+        let heartbeat_seconds = attempt.timeouts.heartbeat_seconds.filter(|_| waits_for_token(&attempt.resource));
+        attempt.heartbeat_deadline = heartbeat_seconds.map(|seconds| self.after(seconds));
     }
 
     pub fn on_claim(&mut self, task: TaskId, worker: Option<String>) -> Result<(), Refusal> {
@@ -133,14 +141,6 @@ impl Run<'_, '_> {
         let (_, attempt) = self.find(task, |attempt| attempt.stage == Stage::Claimed)?;
         (attempt.stage, attempt.deadline, attempt.heartbeat_deadline) = (Stage::Released, None, None);
         Ok(())
-    }
-
-    /// As after a timeout, a refusal by the next worker says nothing about what this one has done.
-    pub fn on_lapse(&mut self, task: TaskId) -> Result<(), Refusal> {
-        let (id, attempt) = self.find(task, |attempt| attempt.stage == Stage::Claimed)?;
-        let attempt = attempt.clone();
-        self.doubt_operation(id, &attempt);
-        self.on_release(task)
     }
 
     pub fn on_heartbeat(&mut self, task: TaskId) -> Result<(), Refusal> {
@@ -175,7 +175,7 @@ impl Run<'_, '_> {
             Answer::Success(output) => match json::parse(&output) {
                 Ok(result) => self.conclude(id, Outcome::Done(result), Some(output)),
                 Err(reason) => {
-                    let fault = Fault::new("States.TaskFailed", format!("The task's result is not usable: {reason}"));
+                    let fault = Fault::new("States.TaskFailed", format!("{UNUSABLE}: {reason}"));
                     self.conclude(id, Outcome::Failed(fault, Verdict::Unknown), None);
                 }
             },
@@ -306,7 +306,7 @@ impl Run<'_, '_> {
         }
     }
 
-    fn find(&mut self, task: TaskId, fits: fn(&Attempt) -> bool) -> Result<(BranchId, &mut Attempt), Refusal> {
+    pub fn find(&mut self, task: TaskId, fits: fn(&Attempt) -> bool) -> Result<(BranchId, &mut Attempt), Refusal> {
         let mut attempts = self.execution.branches.iter_mut().filter_map(|(id, branch)| match &mut branch.phase {
             Phase::Attempting(attempt) => Some((*id, &mut **attempt)),
             _ => None,
@@ -321,7 +321,7 @@ impl Run<'_, '_> {
         }
     }
 
-    fn take_attempt(&mut self, id: BranchId) -> Box<Attempt> {
+    pub fn take_attempt(&mut self, id: BranchId) -> Box<Attempt> {
         match mem::take(&mut self.execution.branch_mut(id).phase) {
             Phase::Attempting(attempt) => attempt,
             _ => unreachable!("the branch was found by its attempt"),

@@ -56,6 +56,9 @@ pub(super) struct Branch {
     pub answered: u64,
     #[serde(default, skip_serializing_if = "is_default")]
     pub operation_id: Option<String>,
+    /// The result of its task, which a compensation has found out. From the fourth version on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result: Option<Text>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock: Option<Lock>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -37,7 +37,7 @@ impl Run<'_, '_> {
     pub fn assert_may_park(&self) {
         let ends_attempt = |kind: &str| ["Failed", "TimedOut", "Succeeded"].iter().any(|end| kind.ends_with(end));
         assert!(
-            self.execution.cannot_attempt() || self.step.events.iter().any(|event| ends_attempt(event.kind)),
+            self.needs_person() || self.step.events.iter().any(|event| ends_attempt(event.kind)),
             "a compensation parks only on request, after an attempt, or at an operation that needs a person"
         );
     }

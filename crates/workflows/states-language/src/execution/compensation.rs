@@ -1,7 +1,7 @@
 //! Undoes the ledger after a failure, a stop or a timeout. One branch of its own does one thing at a time:
 //!
 //! 1. It waits until the children that the execution has given up have ended.
-//! 2. It resolves pivots whose outcome is unknown. If one has happened, nothing is undone.
+//! 2. It resolves pivots whose outcome is unknown. If one has happened, nothing is undone: see `pivot`.
 //! 3. It resolves the other unknown outcomes, each as its `Unknown` says.
 //! 4. It undoes the operations, the last one first.
 //!
@@ -20,8 +20,8 @@ use core::mem;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::attempt::Outcome;
-use super::branch::{Attempt, Branch, BranchId, Phase, Text, Timeouts, is_default, text, value};
+use super::attempt::{Outcome, UNUSABLE};
+use super::branch::{Attempt, Branch, BranchId, Phase, ROOT, Text, Timeouts, is_default, text, value};
 use super::event::Details;
 use super::fault::{DATA_LIMIT_EXCEEDED, Fault, RUNTIME};
 use super::operation::{Operation, Undo};
@@ -59,6 +59,15 @@ pub(super) struct Compensation {
     /// The error of the current task's last attempt, and how many attempts in a row have had it. From the second version on.
     #[serde(default, skip_serializing_if = "is_default")]
     failing: Option<(String, u64)>,
+    /// If the pivot has happened, the execution must not end as `end` says before a person agrees. From the fourth version on.
+    #[serde(default, skip_serializing_if = "is_default")]
+    is_half_done: bool,
+}
+
+impl Compensation {
+    pub fn new(end: End, is_half_done: bool) -> Self {
+        Self { end, branch: 0, current: None, parked: None, failing: None, is_half_done }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
@@ -73,21 +82,26 @@ pub(super) enum Purpose {
 
 impl Run<'_, '_> {
     pub fn needs_compensation(&self, status: Status) -> bool {
+        let can_be_undone = |operation: &Operation| !self.task_named(&operation.name).is_pivot;
+        self.compensates(status) && self.execution.ledger.iter().any(can_be_undone)
+    }
+
+    /// Whether `Saga` says `COMPENSATE` for this end.
+    pub fn compensates(&self, status: Status) -> bool {
         let saga = self.step.definition.saga;
-        let is_wanted = match status {
+        match status {
             Status::Failed => saga.on_failure,
             _ if self.execution.breaks(Mutant::CompensatesOnlyFailures) => false,
             Status::Aborted => saga.on_abort,
             Status::TimedOut => saga.on_timeout,
             Status::Running | Status::Succeeded => false,
-        };
-        is_wanted && self.execution.ledger.iter().any(|operation| !self.task_named(&operation.name).is_pivot)
+        }
     }
 
-    pub fn start_compensation(&mut self, end: End, previous: u64) {
+    pub fn start_compensation(&mut self, compensation: Compensation, previous: u64) {
         let branch = self.execution.next_id();
         self.execution.branches.insert(branch, Branch { previous, ..Branch::default() });
-        self.execution.compensation = Some(Compensation { end, branch, current: None, parked: None, failing: None });
+        self.execution.compensation = Some(Compensation { branch, ..compensation });
         self.choose_next(branch);
     }
 
@@ -97,6 +111,12 @@ impl Run<'_, '_> {
         if self.execution.has_children_to_stop() {
             self.compensation().current = None;
             return self.suspend(id, Phase::Halted);
+        }
+        if self.execution.is_half_done() {
+            let compensation = self.compensation();
+            compensation.current = None;
+            let end = compensation.end.clone();
+            return self.on_half_done(id, &end);
         }
         let Some(index) = self.next_operation() else {
             let previous = self.execution.branch(id).previous;
@@ -117,6 +137,12 @@ impl Run<'_, '_> {
             Unknown::UndoAnyway => Purpose::Undo,
             Unknown::Park => Purpose::Ask,
         };
+        if task.is_pivot && task.is_at_most_once {
+            self.compensation().current = Some((purpose, index));
+            let name = &self.execution.ledger[index].name;
+            return self
+                .park(id, format!("Whether the pivot '{name}' took effect is unknown. A redrive sends it again."));
+        }
         self.take_up(id, purpose, index);
     }
 
@@ -129,14 +155,17 @@ impl Run<'_, '_> {
             operation.is_in_doubt()
                 && compensate.is_some_and(|compensate| !matches!(compensate.unknown, Unknown::UndoAnyway))
         };
-        let last = match self.execution.breaks(Mutant::UndoesInForwardOrder) {
-            true => ledger.iter().position(is_open)?,
-            false => ledger.iter().rposition(is_open)?,
-        };
         let pivot = ledger.iter().rposition(is_pivot).filter(|_| !self.execution.breaks(Mutant::IgnoresUnknownPivot));
+        let last = match self.execution.breaks(Mutant::UndoesInForwardOrder) {
+            true => ledger.iter().position(is_open),
+            false => ledger.iter().rposition(is_open),
+        };
+        if last.is_none() && !self.execution.compensation.as_ref()?.is_half_done {
+            return None;
+        }
         // Each resolution may add a result. A full ledger resolves each operation only just before it is undone.
         let unknown = || ledger.iter().rposition(needs_resolution).filter(|_| !self.execution.is_ledger_full());
-        Some(pivot.or_else(unknown).unwrap_or(last))
+        pivot.or_else(unknown).or(last)
     }
 
     fn take_up(&mut self, id: BranchId, purpose: Purpose, index: usize) {
@@ -172,7 +201,10 @@ impl Run<'_, '_> {
         let operation = &self.execution.ledger[index];
         let task = self.task_named(&operation.name);
         let compensate = task.compensate.as_ref();
-        let own = Timeouts { seconds: compensate.and_then(|it| it.timeout_seconds), heartbeat_seconds: None };
+        let own = |of_step: Option<u64>| Timeouts {
+            seconds: compensate.and_then(|it| it.timeout_seconds),
+            heartbeat_seconds: compensate.and_then(|it| it.heartbeat_seconds).or(of_step),
+        };
         let with_token = |arguments: &Text, old: Option<TaskId>| match old {
             Some(old) => arguments.replace(&self.execution.token(old), &self.execution.token(task_id)).into(),
             None => arguments.clone(),
@@ -183,18 +215,29 @@ impl Run<'_, '_> {
                 (
                     &task.resource,
                     arguments,
-                    Timeouts { seconds: sent.timeouts.seconds.or(own.seconds), ..sent.timeouts },
+                    Timeouts { seconds: sent.timeouts.seconds.or(own(None).seconds), ..sent.timeouts },
                 )
             }
             (Purpose::Query, Some(sent), _, Some(compensate)) => {
                 let Unknown::QueryThenUndo(resource) = &compensate.unknown else { return };
-                (resource, text(&json!({"id": operation.id, "arguments": value(&sent.arguments)})), own)
+                let arguments = text(&json!({"id": operation.id, "arguments": value(&sent.arguments)}));
+                (resource, arguments, own(sent.timeouts.heartbeat_seconds))
             }
-            (_, _, Some(Undo::Armed { arguments, token }), Some(compensate)) => {
-                (&compensate.resource, with_token(arguments, *token), own)
+            (_, _, Some(Undo::Armed { arguments, token, heartbeat_seconds }), Some(compensate)) => {
+                (&compensate.resource, with_token(arguments, *token), own(*heartbeat_seconds))
             }
             _ => unreachable!("the compensation parks instead of entering a task that it cannot attempt"),
         };
+        if let Resource::Activity(arn) = resource
+            && self.execution.start.missing_activities.contains(arn)
+            && self.execution.start.mocks.is_none()
+        {
+            self.emit(id, "TaskStateAborted", Details::NONE);
+            return self.park(id, format!("The activity {arn} did not exist when the execution started."));
+        }
+        if !matches!(resource, Resource::Activity(_)) && !waits_for_token(resource) {
+            timeouts.heartbeat_seconds = None;
+        }
         if matches!(resource, Resource::Activity(_)) && timeouts == Timeouts::default() {
             timeouts.seconds = Some(WORKER_SECONDS_MAX);
         }
@@ -218,6 +261,7 @@ impl Run<'_, '_> {
                 self.resolve(id, index, Some(&result));
                 result
             }
+            (_, Outcome::Failed(fault, _)) if is_unusable_answer(&fault) => return self.park_after(id, &fault),
             (Purpose::Resend, Outcome::Failed(fault, _)) if self.cannot_resolve(index, &fault) => {
                 return self.park_after(id, &fault);
             }
@@ -256,13 +300,16 @@ impl Run<'_, '_> {
         }
         let has_new_token = waits_for_token(resource);
         let has_varied = has_new_token || operation.sent.as_ref().is_some_and(|sent| sent.has_varied);
-        fault.is(DATA_LIMIT_EXCEEDED) || has_varied && may_mean_other_arguments(fault.name())
+        has_varied && may_mean_other_arguments(fault.name())
     }
 
     /// The operation has happened with this result, or has not.
     fn resolve(&mut self, id: BranchId, index: usize, result: Option<&Value>) {
         match result {
-            Some(result) => drop(self.on_operation_done(id, index, result)), // a flaw shows in the entry
+            Some(result) => {
+                self.keep_result(index, result);
+                let _ = self.on_operation_done(id, index, result); // a flaw shows in the entry
+            }
             None => self.drop_operation(index, OperationState::Failed, None),
         }
     }
@@ -314,7 +361,7 @@ impl Run<'_, '_> {
         self.park(id, format!("'{}' failed with {error}: {cause:.1000}", self.execution.branch(id).state));
     }
 
-    fn park(&mut self, id: BranchId, reason: String) {
+    pub fn park(&mut self, id: BranchId, reason: String) {
         self.execution.branch_mut(id).phase = Phase::Halted;
         self.compensation().parked = Some(reason);
         // An operation that is being resolved stays unknown: it may yet turn out to be a pivot that is confirmed.
@@ -342,7 +389,15 @@ impl Run<'_, '_> {
     /// A stop leaves a compensation alone, since clients repeat their requests. Only a skip of the parked operation counts.
     pub fn skip_if_asked(&mut self, error: Option<&str>) {
         let Compensation { branch: id, current, .. } = *self.compensation();
-        let Some((_, index)) = current.filter(|_| error == Some(SKIP) && self.execution.is_parked()) else { return };
+        if error != Some(SKIP) || !self.execution.is_parked() {
+            return;
+        }
+        if self.execution.is_half_done() {
+            let compensation = self.compensation();
+            (compensation.parked, compensation.is_half_done) = (None, false);
+            return self.choose_next(id);
+        }
+        let Some((_, index)) = current else { return };
         self.compensation().parked = None;
         let name = self.execution.ledger[index].name.clone();
         match self.task_named(&name).is_pivot {
@@ -364,6 +419,9 @@ impl Run<'_, '_> {
 
     pub fn resume_compensation(&mut self, redriven: u64) {
         let Compensation { branch: id, current, .. } = *self.compensation();
+        if self.goes_forward() {
+            return self.go_forward(id, redriven);
+        }
         self.compensation().parked = None;
         let branch = self.execution.branch_mut(id);
         branch.previous = redriven;
@@ -380,6 +438,23 @@ impl Run<'_, '_> {
             }
             None => self.choose_next(id),
         }
+    }
+
+    /// Whether a redrive continues the definition, and not the compensation.
+    pub fn goes_forward(&self) -> bool {
+        let execution = &*self.execution;
+        execution.is_half_done() && execution.branches.contains_key(&ROOT) && !execution.has_children_to_stop()
+    }
+
+    /// Whether the compensation is at a point from which it cannot go on by itself.
+    pub fn needs_person(&self) -> bool {
+        let execution = &*self.execution;
+        let Some((purpose, index)) = execution.compensation.as_ref().and_then(|it| it.current) else {
+            return execution.is_half_done();
+        };
+        let (operation, is_incomplete) = (&execution.ledger[index], !execution.start.missing_activities.is_empty());
+        let is_flawed = matches!(operation.undo, Some(Undo::Flawed(_)));
+        purpose == Purpose::Ask || is_flawed || is_incomplete || self.task_named(&operation.name).is_at_most_once
     }
 
     fn compensation(&mut self) -> &mut Compensation {
@@ -419,12 +494,9 @@ impl Execution {
         matches!(self.compensation, Some(Compensation { current: Some((Purpose::Resend, _)), .. }))
     }
 
-    /// Whether the compensation is at an operation for which it has no task to attempt.
-    pub(super) fn cannot_attempt(&self) -> bool {
-        let current = self.compensation.as_ref().and_then(|compensation| compensation.current);
-        current.is_some_and(|(purpose, index)| {
-            purpose == Purpose::Ask || matches!(self.ledger[index].undo, Some(Undo::Flawed(_)))
-        })
+    /// Whether the pivot has happened, and the execution must not end without a person.
+    fn is_half_done(&self) -> bool {
+        self.has_pivoted && self.compensation.as_ref().is_some_and(|compensation| compensation.is_half_done)
     }
 
     pub(super) fn describe_compensation(&self) -> Option<Value> {
@@ -464,6 +536,12 @@ impl Execution {
         }
         Some(description)
     }
+}
+
+/// Whether the callee has answered with something that cannot be stored, as it will each time.
+fn is_unusable_answer(fault: &Fault) -> bool {
+    let is_refused = fault.is("States.TaskFailed") && fault.cause.as_ref().is_some_and(|it| it.starts_with(UNUSABLE));
+    is_refused || fault.is(DATA_LIMIT_EXCEEDED) || fault.is("Quorate.Worker.InvalidOutput")
 }
 
 /// The retrier of a compensation without `Retry`.

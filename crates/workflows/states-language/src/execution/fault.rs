@@ -35,6 +35,8 @@ pub(crate) enum Origin {
     Reported,
     /// The history calls it `States.Timeout`, but `States.HeartbeatTimeout` matches too.
     Heartbeat,
+    /// The definition has chosen the error, in a `Fail` state.
+    FailState,
     /// An expression at this location failed, and the cause has yet to name the state.
     Expression(Option<String>),
 }

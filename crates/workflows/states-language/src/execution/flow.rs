@@ -114,7 +114,7 @@ impl<'a> Frame<'a, '_> {
             Kind::Fail { error, cause } => {
                 let error = error.as_ref().map(|error| self.string(error, "Error", &data)).transpose()?;
                 let cause = cause.as_ref().map(|cause| self.string(cause, "Cause", &data)).transpose()?;
-                return Err(Fault::reported(error, cause));
+                return Err(Fault { origin: Origin::FailState, ..Fault::reported(error, cause) });
             }
             _ => {} // the state passes its data on
         }

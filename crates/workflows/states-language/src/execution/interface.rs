@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::branch::is_default;
-use super::{Event, Export, Reading, Version};
+use super::{Event, Export, Outage, Reading, Verdict, Version};
 use crate::definition::{Definition, Resource};
 use crate::host::Host;
 use crate::mock_file::TestCase;
@@ -148,6 +148,20 @@ pub struct Description {
 pub enum Input {
     /// Fires all that is due.
     Tick,
+    /// Before a tick: postpones the timeouts that are due because of an outage.
+    Outage {
+        /// The latest one.
+        outage: Outage,
+        /// The only task that it has hit, if it has not hit all.
+        task: Option<TaskId>,
+    },
+    /// Trouble of the engine has cut a call off. Unless the call then leaves the agenda, the engine makes it again.
+    Interrupted {
+        /// The call.
+        task: TaskId,
+        /// What is known of its request.
+        verdict: Verdict,
+    },
     /// A worker takes an activity's task.
     Claim {
         /// The task.
@@ -191,6 +205,8 @@ pub enum Input {
         /// The error's cause.
         cause: Option<String>,
     },
+    /// The parent no longer waits for the execution. That stops it, unless it is past its pivot.
+    Recall,
     /// `ParkExecution`: holds a compensation until a person redrives it.
     Park {
         /// Why, for the person who finds it.
@@ -454,6 +470,10 @@ pub enum Mutant {
     IgnoresPivot,
     /// A pivot whose outcome is unknown counts as failed.
     IgnoresUnknownPivot,
+    /// An execution that is past its pivot ends as any other does.
+    EndsAfterPivot,
+    /// A timeout counts the time of an outage.
+    CountsOutages,
     /// A compensation that failed is not tried again.
     NeverRetriesUndo,
     /// A redrive continues after steps that were undone.

@@ -18,6 +18,8 @@
 //! | `stream` | a map run that keeps its items, failures and results outside the record |
 //! | `fault`, `recovery` | `Retry`, `Catch`, the end of an execution, and redrive |
 //! | `operation`, `compensation` | the ledger of operations, and how it is undone |
+//! | `pivot` | what happens to a saga that can no longer be undone |
+//! | `patience`, `waiting` | makes up for trouble of the engine; tells what has no end in sight |
 //! | `children` | stops the executions that this one no longer waits for |
 //! | `claims`, `version` | what each step asserts; the forms in which an execution is stored |
 //!
@@ -42,6 +44,8 @@ mod mocked;
 mod operation;
 mod packed;
 mod parts;
+mod patience;
+mod pivot;
 mod recovery;
 mod run;
 mod stream;
@@ -49,6 +53,7 @@ pub(crate) mod task;
 mod text;
 mod verdict;
 mod version;
+mod waiting;
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -70,6 +75,7 @@ pub use self::jobs::{JOB_MEMBER, JOB_PREFIX};
 use self::map_run::MapRun;
 use self::operation::Operation;
 pub use self::parts::{Needs, Parts};
+pub use self::patience::{INTERRUPTED, Outage};
 use self::run::Run;
 pub use self::stream::{Export, Reading, Shelf, Spooled};
 pub use self::text::PartId;
@@ -173,7 +179,9 @@ impl Execution {
     /// If the input does not apply. Nothing has changed then.
     pub fn on(&mut self, input: Input, step: &mut Step) -> Result<(), Refusal> {
         let input = match input {
-            Input::Stop { error: None, .. } if self.breaks(Mutant::ParksOnRepeatedStop) && self.is_compensating() => {
+            Input::Stop { error: None, .. } | Input::Recall
+                if self.breaks(Mutant::ParksOnRepeatedStop) && self.is_compensating() =>
+            {
                 Input::Park { reason: None }
             }
             input => input,
@@ -182,6 +190,9 @@ impl Execution {
         let mut run = Run::new(self, step);
         match input {
             Input::Tick => run.on_tick(),
+            Input::Outage { .. } if run.execution.breaks(Mutant::CountsOutages) => {}
+            Input::Outage { outage, task } => run.on_outage(outage, task),
+            Input::Interrupted { task, verdict } => run.on_interrupted(task, verdict)?,
             Input::Claim { task, worker } => run.on_claim(task, worker)?,
             Input::Release(task) => run.on_release(task)?,
             Input::Lapse(task) => run.on_lapse(task)?,
@@ -190,6 +201,7 @@ impl Execution {
             Input::Fail { task, error, cause } => run.on_fail(task, error, cause)?,
             Input::Returned { task, outcome } => run.on_returned(task, outcome)?,
             Input::Stop { error, cause } => run.on_stop(error, cause)?,
+            Input::Recall => run.on_recall()?,
             Input::Park { reason } => run.on_park(reason)?,
             Input::Redrive => run.on_redrive()?,
             Input::UpdateMapRun { arn, concurrency_max, tolerated_count, tolerated_percentage } => {

@@ -81,6 +81,9 @@ pub(super) enum Undo {
         /// Stands in the arguments for the token of each attempt.
         #[serde(default, skip_serializing_if = "is_default")]
         token: Option<TaskId>,
+        /// That of the step. From the fourth version on.
+        #[serde(default, skip_serializing_if = "is_default")]
+        heartbeat_seconds: Option<u64>,
     },
     /// The arguments could not be evaluated, for this reason.
     Flawed(String),
@@ -283,8 +286,9 @@ impl Run<'_, '_> {
             let arguments = json::fits(&arguments, DATA_BYTES_MAX).then(|| text(&arguments));
             arguments.filter(|text| stored_bytes(text) <= DATA_BYTES_MAX).ok_or_else(|| Fault::too_large(&name))
         });
+        let heartbeat_seconds = sent.timeouts.heartbeat_seconds.filter(|_| self.step.version >= Version::FOURTH);
         let (undo, armed) = match arguments {
-            Ok(arguments) => (Undo::Armed { arguments, token }, Ok(())),
+            Ok(arguments) => (Undo::Armed { arguments, token, heartbeat_seconds }, Ok(())),
             Err(fault) => {
                 let cause = fault.cause.unwrap_or_default();
                 let reason =

@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use super::branch::{BranchId, Errand, Phase, ROOT, Text};
+use super::compensation::Compensation;
 use super::event::Details;
 use super::fault::{self, Fault, Origin, QUERY_EVALUATION_ERROR, RUNTIME};
 use super::run::{Extra, Run, events};
@@ -181,13 +182,14 @@ impl Run<'_, '_> {
             self.halt(ROOT, Aborts::Untold);
         }
         self.execution.deadline = None;
+        let is_half_done = self.is_half_done(status, &fault);
         let end = End { status, at: self.step.now, output: None, error: fault.error, cause: fault.cause };
-        if self.needs_compensation(status) {
-            return self.start_compensation(end, previous);
+        if is_half_done || self.needs_compensation(status) {
+            return self.start_compensation(Compensation::new(end, is_half_done), previous);
         }
         self.confirm_operations();
         if self.execution.has_children_to_stop() {
-            return self.start_compensation(end, previous); // it has nothing of its own to undo
+            return self.start_compensation(Compensation::new(end, false), previous); // it has nothing of its own to undo
         }
         self.close(end, previous);
     }
@@ -220,12 +222,13 @@ impl Run<'_, '_> {
         self.execution.redrives += 1;
         self.execution.redriven = Some(self.step.now);
         let details = Details::new().number("redriveCount", self.execution.redrives);
+        let details = details.optional("direction", self.goes_forward().then_some("FORWARD"));
         let redriven = self.write(self.execution.events, "ExecutionRedriven", details);
+        self.execution.start.missing_activities.clear();
         if self.execution.end.take().is_none() {
             self.resume_compensation(redriven);
             return Ok(());
         }
-        self.execution.start.missing_activities.clear();
         self.set_deadline();
         self.resume(ROOT, redriven);
         Ok(())

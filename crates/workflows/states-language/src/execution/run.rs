@@ -87,9 +87,13 @@ impl<'r, 's> Run<'r, 's> {
     }
 
     pub fn set_deadline(&mut self) {
+        self.execution.deadline = self.timeout_seconds().map(|seconds| self.after(seconds));
+    }
+
+    /// How long the execution may take.
+    pub fn timeout_seconds(&self) -> Option<u64> {
         let own = self.step.definition.timeout_seconds.filter(|_| self.execution.start.start_at.is_none());
-        let seconds = own.into_iter().chain(self.execution.is_express().then_some(EXPRESS_SECONDS_MAX)).min();
-        self.execution.deadline = seconds.map(|seconds| self.after(seconds));
+        own.into_iter().chain(self.execution.is_express().then_some(EXPRESS_SECONDS_MAX)).min()
     }
 
     pub fn on_tick(&mut self) {
@@ -234,7 +238,7 @@ impl<'r, 's> Run<'r, 's> {
         let branch = self.execution.branch_mut(id);
         let details = Details::new().text("name", name.as_str()).data("input", &input);
         (branch.state, branch.input, branch.entered_after) = (name, input, branch.previous);
-        (branch.retries, branch.answered, branch.operation_id) = (Vec::new(), 0, None);
+        (branch.retries, branch.answered, branch.operation_id, branch.result) = (Vec::new(), 0, None, None);
         branch.entered_at = self.step.now;
         let kind = if self.execution.compensation.is_some() { "TaskStateEntered" } else { events(self.state(id))[0] };
         self.execution.branch_mut(id).entered = self.emit(id, kind, details);

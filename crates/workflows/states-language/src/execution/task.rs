@@ -61,6 +61,10 @@ impl Request {
 
 impl<'s> Run<'_, 's> {
     pub fn start_task(&mut self, id: BranchId, task: &Task) -> Result<(), Fault> {
+        if let Some(result) = self.execution.branch_mut(id).result.take() {
+            self.finish(id, value(&result));
+            return Ok(());
+        }
         let is_mocked = self.execution.is_mocked(&self.execution.branch(id).state);
         if let Resource::Activity(arn) = &task.resource
             && !is_mocked

@@ -147,6 +147,11 @@ impl Callee {
         }
     }
 
+    /// Whether it lies outside the cluster, so that only the callee can keep a repeated call from having a second effect.
+    pub fn is_external(self) -> bool {
+        matches!(self, Http | Function | Aws | Self::Other)
+    }
+
     /// What an error with this name says.
     pub fn verdict(self, error: &str) -> Verdict {
         let matches = |pattern: &&str| fits(pattern, error);
@@ -176,6 +181,12 @@ impl CallFailure {
     /// What this failure says.
     pub fn verdict(&self, callee: Callee) -> Verdict {
         if self.is_unknown { Unknown } else { callee.verdict(&self.error) }
+    }
+
+    /// Whether a connection has broken or timed out, as it does when the caller stands still.
+    pub fn is_of_connection(&self) -> bool {
+        let errors = ["States.Http.Socket", "*.SdkClientException", "Quorate.Commit.Unavailable"];
+        errors.iter().any(|pattern| fits(pattern, &self.error))
     }
 
     /// This failure, for a call that somebody may have made before without reporting its outcome.

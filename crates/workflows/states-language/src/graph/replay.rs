@@ -92,7 +92,7 @@ impl<'d> Replay<'d> {
             "MapRunStarted" | "MapRunRedriven" => self.on_map_run(&mut told),
             "EvaluationFailed" => self.on_evaluation_failed(&mut told),
             "ExecutionFailed" | "ExecutionAborted" | "ExecutionTimedOut" => self.on_end(&mut told),
-            "ExecutionRedriven" => self.on_redriven(),
+            "ExecutionRedriven" => self.on_redriven(&told),
             "TaskSubmitted" => self.on_submitted(&mut told),
             kind if kind.ends_with("StateEntered") => self.on_entered(&mut told),
             kind if kind.ends_with("StateExited") => self.on_exited(&mut told),
@@ -166,7 +166,8 @@ impl<'d> Replay<'d> {
     fn on_exited(&mut self, told: &mut Told) -> Option<usize> {
         let (state, _) = self.state_named(told.name())?;
         let is_it = |visit: &Visit| visit.state == state && !visit.has_exited;
-        let at = self.lineage(told.visit()).find(|at| is_it(&self.visits[*at])).or_else(|| self.around(told, is_it))?;
+        let at = self.lineage(told.visit()).find(|at| is_it(&self.visits[*at])).or_else(|| self.around(told, is_it));
+        let at = at.or_else(|| self.revive_pivot(is_it))?;
         let visit = &mut self.visits[at];
         let is_caught = visit.is_failing || visit.mark == Mark::Failed;
         if !is_caught {
@@ -181,6 +182,17 @@ impl<'d> Replay<'d> {
         // A resolution that learns of a failure has done its job.
         let has_failed = is_caught && visit.purpose == Purpose::Work;
         self.end(at, if has_failed { Mark::Failed } else { Mark::Succeeded }, Some(told.at));
+        Some(at)
+    }
+
+    /// A pivot that has failed is left with the result that its resolution has found.
+    fn revive_pivot(&mut self, is_it: impl Fn(&Visit) -> bool) -> Option<usize> {
+        self.visits.last().filter(|last| last.purpose != Purpose::Work)?;
+        let at = self.visits.iter().rposition(|visit| visit.purpose == Purpose::Work && is_it(visit))?;
+        let visit = &mut self.visits[at];
+        (visit.mark, visit.ended, visit.is_failing) = (Mark::Active, None, false);
+        self.active.insert(at);
+        self.culprit = None;
         Some(at)
     }
 
@@ -297,9 +309,11 @@ impl<'d> Replay<'d> {
         None
     }
 
-    /// The redrive of a parked compensation revives nothing: it enters its task again.
-    fn on_redriven(&mut self) -> Option<usize> {
-        if !core::mem::take(&mut self.has_ended) {
+    /// The redrive of a parked compensation revives nothing: it enters its task again. Past the pivot, the definition goes on.
+    fn on_redriven(&mut self, told: &Told) -> Option<usize> {
+        if told.details["direction"] == "FORWARD" {
+            self.stop(told);
+        } else if !core::mem::take(&mut self.has_ended) {
             return None;
         }
         (self.culprit, self.resuming) = (None, Vec::new());

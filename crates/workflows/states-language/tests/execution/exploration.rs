@@ -63,7 +63,7 @@ fn explore(mutant: Option<Mutant>, faults: u32, stops: u32) -> Result<Survey, St
 #[test]
 fn a_saga_keeps_its_invariants_with_two_faults() {
     let survey = explore(None, 2, 0).expect("no invariant is broken");
-    assert_eq!(survey.states, 3126);
+    assert_eq!(survey.states, 3016);
     let ends = [("FAILED", 0), ("FAILED", 1), ("FAILED", 2), ("FAILED", 3), ("SUCCEEDED", 0)];
     assert_eq!(survey.ends, ends.into());
 }
@@ -71,13 +71,13 @@ fn a_saga_keeps_its_invariants_with_two_faults() {
 #[test]
 fn a_saga_keeps_its_invariants_with_a_fault_and_a_stop() {
     let survey = explore(None, 1, 1).expect("no invariant is broken");
-    assert_eq!(survey.states, 11_604);
+    assert_eq!(survey.states, 11_334);
     assert!(survey.ends.is_superset(&[("ABORTED", 0), ("ABORTED", 3), ("TIMED_OUT", 3)].into()), "{survey:?}");
 }
 
 #[test]
 fn a_saga_keeps_its_invariants_when_its_compensation_is_stopped() {
-    assert_eq!(explore(None, 0, 2).expect("no invariant is broken").states, 5857);
+    assert_eq!(explore(None, 0, 2).expect("no invariant is broken").states, 5976);
 }
 
 #[test]

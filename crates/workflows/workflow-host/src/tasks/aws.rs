@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use quorate_aws::{Answer, Aws, Call, Error, Key, KeySource, Names, Operation, Settings, Unknown};
 use quorate_frontend::Frontend;
-use quorate_frontend::auth::Identity;
+use quorate_frontend::auth::{Caller, Identity};
 use quorate_herd::Invocation;
 use quorate_node::config::{AwsConfig, WorkflowsConfig};
 use quorate_states_language::definition::{Pattern, Resource};
@@ -95,7 +95,7 @@ impl AwsTasks {
             return Ok(());
         }
         let table = table_name(own.map(|_| service));
-        let cause = match author {
+        let cause = match author.map(Caller::name_of_author) {
             Some(user) => format!("{user}, who wrote the definition, has none of the `roles` in {table}"),
             None => format!("the definition has no author: update it as a user with one of the `roles` in {table}"),
         };

@@ -68,7 +68,7 @@ pub(super) async fn run(
         insist(|| frontend.gate.authorize(&author, Action::Administer("run statements in a database"))).await?;
     }
     if let Some(command) = txn.clone().map(Command::Txn) {
-        insist(|| frontend.gate.authorize(&author, Action::Command(&command))).await?;
+        insist(|| frontend.gate.admit(&author, Action::Command(&command))).await?;
     }
     let id = TransactionId {
         execution: format!("{} {}", invocation.run, invocation.execution_arn),

@@ -20,6 +20,7 @@ pub(crate) async fn lock(frontend: &Frontend, holder: LockHolder) -> Result<u64,
     let value = serde_json::to_vec(&saying).expect("plain fields can be written").into();
     let request = LockRequest { value, is_resumable: true, ..LockRequest::new(name.clone(), lease) };
     let take = || async {
+        frontend.gate.admit_ahead(&author, &Request::Lock(request.clone())).await?;
         let call = frontend.gate.authorize(&author, Action::ChangeBelow(&name)).await?;
         frontend.gate.answer(&call, Request::GrantLease { id: lease, term_ms: FOR_EVER_MS, prolongs: true }).await?;
         frontend.gate.ask::<(Revision, Place)>(&call, Request::Lock(request.clone())).await

@@ -10,7 +10,7 @@ pub(crate) mod services;
 mod web;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_frontend::auth::Caller;
 use quorate_frontend::{Call, Error, Frontend};
@@ -33,8 +33,7 @@ use web::Web;
 /// What is said of an unknown task that begins with `quorate:`.
 pub(crate) const OWN_TASKS: &str =
     "Quorate's own tasks are quorate:txn, quorate:commit, quorate:changeService and quorate:readVerdict";
-/// For how long a task repeats a request that the cluster does not answer, and how long it pauses in between.
-const RETRY_FOR: Duration = Duration::from_secs(60);
+/// How long a task pauses before it repeats a request that the cluster has not answered.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) struct NodeTasks {
@@ -162,7 +161,7 @@ impl NodeTasks {
 
 /// The context of a task's requests. An author without a name wrote the definition while authentication was off.
 pub(crate) fn call_of(author: Option<&str>) -> Call {
-    Call { caller: author.map(Caller::named).unwrap_or_default(), ..Call::default() }
+    Call { caller: author.map(Caller::author).unwrap_or_default(), ..Call::default() }
 }
 
 fn parameters<T: DeserializeOwned>(value: &Value) -> Result<T, CallFailure> {
@@ -173,25 +172,20 @@ fn parameters<T: DeserializeOwned>(value: &Value) -> Result<T, CallFailure> {
         .map_err(|error| CallFailure::new("States.Runtime", format!("the task's parameters are not valid: {error}")))
 }
 
-/// Repeats a request to the cluster that is safe to repeat, while the cluster does not answer.
+/// Repeats a request to the cluster that is safe to repeat, while the cluster does not answer or a rate refuses it. Only a timeout of
+/// the task ends that, since trouble of the cluster is no error of the workflow.
 async fn insist<T, F: Future<Output = Result<T, Error>>>(request: impl Fn() -> F) -> Result<T, CallFailure> {
-    let (mut since, mut is_unknown) = (None, false);
+    let mut is_unknown = false;
     loop {
         let error = match request().await {
             Ok(answer) => return Ok(answer),
             Err(error) => error,
         };
         let refusal = if error.is_about_access() { "States.Permissions" } else { "Quorate.Refused" };
-        let (name, cause) = match classified(error) {
+        match classified(error) {
             HerdError::Refused(cause) => return Err(CallFailure { is_unknown, ..CallFailure::new(refusal, cause) }),
-            HerdError::Unavailable(cause) => ("Quorate.Unavailable", cause),
-            HerdError::Unknown(cause) => {
-                is_unknown = true;
-                ("Quorate.Unavailable", cause)
-            }
-        };
-        if since.get_or_insert_with(Instant::now).elapsed() > RETRY_FOR {
-            return Err(CallFailure { is_unknown, ..CallFailure::new(name, cause) });
+            HerdError::Unavailable(_) => {}
+            HerdError::Unknown(_) => is_unknown = true,
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }

@@ -10,14 +10,11 @@ use quorate_node::config::WorkflowsConfig;
 use quorate_states_language::execution::CallFailure;
 use quorate_states_language::json::DATA_BYTES_MAX;
 use quorate_tls::{ClientOptions, Connector};
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::invalid;
 use super::origins::Origin;
 
-/// How many requests a node has under way. Further ones wait.
-const REQUESTS_MAX: usize = 256;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The error of an answer that is too long.
 pub(super) const DATA_LIMIT_EXCEEDED: &str = "States.DataLimitExceeded";
@@ -25,7 +22,6 @@ pub(super) const DATA_LIMIT_EXCEEDED: &str = "States.DataLimitExceeded";
 pub(super) struct Client {
     /// An error concerns only `https`.
     tls: Result<Connector, String>,
-    requests: Semaphore,
 }
 
 impl Client {
@@ -35,22 +31,11 @@ impl Client {
         if let (Err(why), Some(_)) = (&tls, &config.ca_file) {
             return Err(why.clone());
         }
-        Ok(Self { tls, requests: Semaphore::new(REQUESTS_MAX) })
+        Ok(Self { tls })
     }
 
     /// `broken` is the error of a connection that fails. No cause has more of the URL than its host and port.
     pub async fn send(
-        &self,
-        request: Request<Bytes>,
-        within: Duration,
-        broken: &str,
-    ) -> Result<Response<Bytes>, CallFailure> {
-        let _permit = self.requests.acquire().await;
-        self.send_at_once(request, within, broken).await
-    }
-
-    /// The same without waiting behind other requests, which may take minutes. The caller must bound its requests itself.
-    pub async fn send_at_once(
         &self,
         mut request: Request<Bytes>,
         within: Duration,
@@ -76,30 +61,6 @@ impl Client {
             Ok(Err(error @ Error::TooLong(_))) => Err(CallFailure::unknown(DATA_LIMIT_EXCEEDED, error)),
             Ok(Err(error)) => Err(cut(&error)),
             Err(elapsed) => Err(cut(&elapsed)),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_node::config::ConnectionConfig;
-    use tokio::net::TcpListener;
-
-    use super::super::credentials::Credentials;
-    use super::*;
-
-    #[tokio::test]
-    async fn a_token_is_fetched_while_tasks_use_all_requests() {
-        let server = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let url = format!("http://{}", server.local_addr().expect("it is bound"));
-        let config =
-            ConnectionConfig { origins: vec![url.clone()], token_endpoint: Some(url), ..ConnectionConfig::default() };
-        let credentials = Credentials::new("crm", &config).expect("valid settings");
-        let client = Client::new(&WorkflowsConfig::default()).expect("valid settings");
-        client.requests.forget_permits(REQUESTS_MAX);
-        tokio::select! {
-            _ = credentials.bearer(&client, None) => panic!("the token's server was not asked"),
-            _ = server.accept() => {}
         }
     }
 }

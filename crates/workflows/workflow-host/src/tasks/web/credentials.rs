@@ -157,7 +157,7 @@ impl OAuth {
             request.headers_mut().insert(AUTHORIZATION, basic.clone());
         }
         let asked_at = Instant::now();
-        let answer = client.send_at_once(request, TOKEN_TIMEOUT, NO_TOKEN).await.map_err(|failure| failure.cause)?;
+        let answer = client.send(request, TOKEN_TIMEOUT, NO_TOKEN).await.map_err(|failure| failure.cause)?;
         let grant: Value = serde_json::from_slice(answer.body()).unwrap_or_default();
         let is_token = |token: &&str| !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
         let Some(token) = grant["access_token"].as_str().filter(is_token).filter(|_| answer.status().is_success())

@@ -12,10 +12,14 @@
 //! | names an error that all services have | `Lambda.AWSLambdaException` |
 //! | has only a status | the exception that Lambda has for that status |
 //!
+//! A function sees no header of its request, so it gets the operation id in its client context, as `custom.operationId`.
+//!
 //! Source: Invoke in the API reference of AWS Lambda, and "Invoke an AWS Lambda function with Step Functions".
 
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use http::{Method, Request, Response};
 use quorate_aws::{Raw, Refusal};
@@ -34,6 +38,8 @@ use crate::tasks::parameters;
 
 /// How long a function may take.
 const FUNCTION_TIMEOUT: Duration = Duration::from_secs(900);
+/// The longest client context that Lambda takes, in base64.
+const CONTEXT_BYTES_MAX: usize = 3_583;
 const SERVICE: &str = "lambda";
 /// The exceptions that are not Lambda's own.
 const COMMON_EXCEPTIONS: [&str; 10] = [
@@ -166,6 +172,17 @@ impl LambdaTask {
         Ok(name)
     }
 
+    /// `None` if the task's own context has no room for the id, or no object in which to put it.
+    fn context_with(&self, operation_id: &str) -> Option<String> {
+        let mut context: Map<String, Value> = match &self.client_context {
+            Some(own) => serde_json::from_slice(&BASE64_STANDARD.decode(own).ok()?).ok()?,
+            None => Map::new(),
+        };
+        let custom = context.entry("custom").or_insert_with(|| Map::new().into()).as_object_mut()?;
+        custom.entry("operationId").or_insert_with(|| operation_id.into());
+        Some(BASE64_STANDARD.encode(json::text(&context.into()))).filter(|text| text.len() <= CONTEXT_BYTES_MAX)
+    }
+
     fn request(
         &self,
         endpoint: &str,
@@ -179,9 +196,10 @@ impl LambdaTask {
         }
         let mut request = request(Method::POST, url.parse().map_err(invalid)?, JSON, event);
         set_idempotency_key(&mut request, &invocation.operation_id);
+        let context = self.context_with(&invocation.operation_id).or_else(|| self.client_context.clone());
         let headers = [
             ("x-amz-invocation-type", &self.invocation_type),
-            ("x-amz-client-context", &self.client_context),
+            ("x-amz-client-context", &context),
             ("x-amz-log-type", &self.log_type),
             ("x-amz-tenant-id", &self.tenant_id),
         ];

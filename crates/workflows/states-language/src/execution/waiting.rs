@@ -1,0 +1,54 @@
+//! What an execution waits for with no end in sight. The engine lists it as stuck when that has lasted for a set time.
+//!
+//! A wait does not count if a timer ends it, unless the state is being retried: that can go on for ever, too. Nor does the wait for a
+//! branch, a child or the dataset of a map run: the first two are listed themselves, and the last has limits of its own.
+
+use alloc::format;
+use alloc::string::String;
+
+use super::branch::{Branch, Phase, Stage};
+use super::{Execution, JOB_PREFIX};
+use crate::definition::Resource;
+use crate::time::Millis;
+
+impl Execution {
+    /// When the state began that has waited longest.
+    pub fn waits_since(&self) -> Option<Millis> {
+        let (branch, _) = self.longest_wait()?;
+        Some(branch.entered_at.max(self.redriven.unwrap_or(0)))
+    }
+
+    /// What that state waits for, in a sentence without any of the execution's data.
+    pub fn describe_wait(&self) -> Option<String> {
+        let (branch, what) = self.longest_wait()?;
+        let activity = match branch.attempt().map(|attempt| &attempt.resource) {
+            Some(Resource::Activity(arn)) => format!(" Its activity is {}.", arn.rsplit(':').next().unwrap_or(arn)),
+            _ => String::new(),
+        };
+        Some(format!("'{}' {what}.{activity}", branch.state))
+    }
+
+    fn longest_wait(&self) -> Option<(&Branch, &'static str)> {
+        let waits = self.branches.values().filter_map(|branch| Some((branch, wait_of(branch)?)));
+        waits.min_by_key(|(branch, _)| branch.entered_at)
+    }
+}
+
+fn wait_of(branch: &Branch) -> Option<&'static str> {
+    const RETRIED: &str = "fails again and again";
+    match &branch.phase {
+        Phase::Locking => Some("waits for its lock"),
+        Phase::Beginning { .. } => Some("waits for the operation of another execution"),
+        Phase::Pausing(_) => Some(RETRIED),
+        Phase::Attempting(attempt) => match &attempt.stage {
+            Stage::Offered | Stage::Released => Some("waits for a worker"),
+            _ if !branch.retries.is_empty() => Some(RETRIED),
+            _ if branch.due().is_some() => None,
+            Stage::Claimed => Some("has no answer from its worker, and no timeout"),
+            Stage::Calling => Some("has no answer to its call, and no timeout"),
+            Stage::Submitted => Some("has no answer to its task token, and no timeout"),
+            Stage::Awaiting { arn, .. } => arn.starts_with(JOB_PREFIX).then_some("waits for a job, and has no timeout"),
+        },
+        _ => None,
+    }
+}
