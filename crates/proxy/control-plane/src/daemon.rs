@@ -13,7 +13,7 @@ use quorate_events::{self as events, Backlog, Kind, Notice, Source};
 use quorate_meter::host;
 use quorate_proxy::{Following, Proxy};
 use quorate_service_catalog::effect::Scope;
-use quorate_service_catalog::stored::{PROXIES_PREFIX, RunningProxy, SERVICES_PREFIX};
+use quorate_service_catalog::stored::{PROXIES_PREFIX, RunningProxy, SERVICES_PREFIX, Taken};
 use quorate_service_catalog::{Catalog, ListenAddress, Problem, ProxySettings};
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
@@ -23,6 +23,7 @@ use crate::certificates::ClusterStore;
 use crate::fallback::{self, Fallbacks};
 use crate::follow::{Origin, ServiceFollower, View};
 use crate::last_known::LastKnown;
+use crate::taken;
 
 /// How long a proxy that has died stays in the list of proxies.
 const LEASE_TTL: Duration = Duration::from_secs(10);
@@ -32,6 +33,8 @@ const FIRST_ANSWER_WITHIN: Duration = Duration::from_millis(500);
 const CHANGE_INTERVAL: Duration = Duration::from_millis(20);
 /// How often a service with a problem is tried again, since a port may have become free or a file may have arrived.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// The least time between two writes of the proxy's key.
+const TELL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A proxy of a cluster, before it runs.
 pub struct Daemon {
@@ -88,6 +91,7 @@ impl Daemon {
         let (fallbacks, fallbacks_for_file) = watch::channel(fallbacks);
         let updater = Updater {
             fallbacks,
+            taken: watch::Sender::default(),
             proxy: &proxy,
             views: views.clone(),
             problems: BTreeSet::new(),
@@ -121,39 +125,49 @@ impl Daemon {
                 "cannot take over all services, so the running proxy goes on. Mend the problems above, and start again"
             );
         }
-        let mut lease = Lease::new(&self.cluster, LEASE_TTL);
+        let (mut lease, taken) = (Lease::new(&self.cluster, LEASE_TTL), updater.taken.subscribe());
         tokio::select! {
             () = proxy.clone().until_drained() => {}
             never = updater.run() => match never {},
-            never = self.stay_registered(proxy, &mut lease) => match never {},
+            never = self.stay_registered(proxy, &mut lease, taken) => match never {},
         }
         lease.revoke().await;
         Ok(())
     }
 
-    async fn stay_registered(&self, proxy: &Proxy, lease: &mut Lease) -> Infallible {
+    async fn stay_registered(&self, proxy: &Proxy, lease: &mut Lease, mut taken: watch::Receiver<Taken>) -> Infallible {
         let key = format!("{PROXIES_PREFIX}{}", name(proxy));
         loop {
-            let failure = self.renew(proxy, lease, &key).await.err();
-            lease.pause(failure.map(|why| format!("{why:#}"))).await;
+            let told = taken.borrow_and_update().clone();
+            let failure = self.renew(proxy, lease, &key, told).await.err();
+            let news = async {
+                sleep(TELL_INTERVAL).await;
+                taken.changed().await
+            };
+            tokio::select! {
+                () = lease.pause(failure.map(|why| format!("{why:#}"))) => {}
+                Ok(()) = news => {}
+            }
         }
     }
 
-    /// Renews the lease, and writes the proxy's key if it is missing.
-    async fn renew(&self, proxy: &Proxy, lease: &mut Lease, key: &str) -> anyhow::Result<()> {
-        if let (_, Some(_)) = lease.renew(key).await? {
-            return Ok(());
-        }
-        let admin = match &self.advertised_admin {
-            Some(address) => address.clone(),
-            None => {
+    /// Renews the lease, and writes the proxy's key if it is missing or out of date.
+    async fn renew(&self, proxy: &Proxy, lease: &mut Lease, key: &str, taken: Taken) -> anyhow::Result<()> {
+        let (_, found) = lease.renew(key).await?;
+        let found = found.and_then(|found| serde_json::from_slice::<RunningProxy>(&found.value).ok());
+        let admin = match (&found, &self.advertised_admin) {
+            (Some(found), _) if found.taken.as_ref() == Some(&taken) => return Ok(()),
+            (Some(RunningProxy { admin, .. }), _) | (None, Some(admin)) => admin.clone(),
+            (None, None) => {
                 let bound = proxy.admin_address().context("there is no admin port")?;
                 reachable(bound, &self.cluster).await?.to_string()
             }
         };
-        let running = RunningProxy { host: host(), admin, token: proxy.admin().token.clone() };
+        let running = RunningProxy { host: host(), admin, token: proxy.admin().token.clone(), taken: Some(taken) };
         lease.put(key, serde_json::to_string(&running)?).await?;
-        tracing::info!("registered as {key}, with the admin address {}", running.admin);
+        if found.is_none() {
+            tracing::info!("registered as {key}, with the admin address {}", running.admin);
+        }
         Ok(())
     }
 }
@@ -184,6 +198,7 @@ struct Updater<'a> {
     proxy: &'a Proxy,
     views: watch::Receiver<View>,
     fallbacks: watch::Sender<Fallbacks>,
+    taken: watch::Sender<Taken>,
     /// Those that are logged already.
     problems: BTreeSet<String>,
     /// The first problem of each service that has one.
@@ -223,6 +238,7 @@ impl Updater<'_> {
         if std::mem::replace(&mut self.is_from_state, is_from_state) && !is_from_state {
             tracing::info!("the cluster has answered, and its services replace the stored ones");
         }
+        let revision = self.views.borrow().revision;
         let warnings = catalog.findings(Scope::Cluster).all();
         let mut earlier = self.fallbacks.borrow().clone();
         earlier.retain(|name, fallback| is_from_state || revisions.get(name) == Some(&fallback.refused_revision));
@@ -230,6 +246,10 @@ impl Updater<'_> {
         if !is_from_state && self.proxy.is_serving() {
             let fallbacks = fallback::in_force(&self.proxy.table(), unreadable.iter().chain(&refused), &revisions);
             self.fallbacks.send_if_modified(|before| std::mem::replace(before, fallbacks.clone()) != fallbacks);
+        }
+        let troubled = unreadable.iter().chain(&refused);
+        if let Some(taken) = taken::of(&self.views.borrow(), revision, &self.proxy.table(), troubled) {
+            self.taken.send_if_modified(|before| std::mem::replace(before, taken.clone()) != taken);
         }
         let mut problems: BTreeSet<_> =
             unreadable.iter().chain(&refused).chain(&warnings).map(Problem::to_string).collect();

@@ -18,6 +18,8 @@ pub(crate) struct View {
     pub origin: Origin,
     /// How many lists and changes the cluster has sent.
     pub updates: u64,
+    /// Of the last of them.
+    pub revision: u64,
 }
 
 /// Where the services of a [`View`] come from.
@@ -74,7 +76,8 @@ impl ServiceFollower {
                     mirror.inherit(&self.view.borrow().mirror);
                 }
                 let updates = self.view.borrow().updates + 1;
-                self.view.send_replace(View { mirror, origin: Origin::Cluster, updates, ..View::default() });
+                let view = View { mirror, origin: Origin::Cluster, updates, ..View::default() };
+                self.view.send_replace(View { revision: revision.unsigned_abs(), ..view });
                 return Ok(Some(revision));
             }
             Ok(Update::Changed(events)) => self.on_changes(&events),
@@ -96,6 +99,7 @@ impl ServiceFollower {
     fn on_changes(&mut self, events: &[Event]) {
         self.view.send_if_modified(|view| {
             for event in events {
+                view.revision = event.kv.as_ref().map_or(view.revision, |kv| kv.mod_revision.unsigned_abs());
                 match (event.r#type(), &event.kv) {
                     (EventType::Put, Some(kv)) => put(&mut view.mirror, kv),
                     (EventType::Delete, Some(kv)) => view.mirror.delete(&kv.key),

@@ -9,6 +9,7 @@
 //! | [`daemon`]   | runs a proxy, puts each change of that copy into force, and tells the cluster where it is |
 //! | `certificates` | keeps automatic certificates in keys, which one proxy at a time writes under a lock    |
 //! | [`reports`]  | finds the running proxies, and gets their reports for a command                          |
+//! | [`taken`]    | tells a command which proxies have taken its change                                      |
 //!
 //! The cluster is not on the path of a request. While it is away, a proxy serves what it read last.
 
@@ -20,6 +21,7 @@ mod follow;
 mod last_known;
 pub mod register;
 pub mod reports;
+pub mod taken;
 
 /// The path of all services in a node's `/v1`.
 pub const SERVICES_PATH: &str = "/v1/services";

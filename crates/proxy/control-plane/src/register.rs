@@ -16,13 +16,12 @@ use anyhow::{Context, bail};
 use futures_util::future::LocalBoxFuture;
 use http::Method;
 use quorate_cluster_client::{Cluster, Lease};
+use quorate_job::{Job, StopSignals};
 use quorate_service_catalog::election::candidate_key;
 use quorate_service_catalog::stored::{Changed, ServiceRow, target_key};
-use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
 use tokio::net::TcpStream;
-use tokio::process::{Child, Command};
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
 use crate::{service_path, target_path};
@@ -54,7 +53,7 @@ pub struct Registration<'a> {
 }
 
 impl<'a> Registration<'a> {
-    /// Keeps the target registered until SIGINT or SIGTERM comes, or the `command` that serves it ends. Returns how the command has ended,
+    /// Keeps the target registered until SIGINT, SIGTERM or SIGHUP comes, or the `command` that serves it ends. Returns how the command has ended,
     /// unless the signal that it was sent has ended it.
     ///
     /// # Errors
@@ -62,14 +61,7 @@ impl<'a> Registration<'a> {
     #[must_use]
     pub fn run(mut self, command: Option<Command>) -> LocalBoxFuture<'a, anyhow::Result<Option<ExitStatus>>> {
         Box::pin(async move {
-            let mut terminate = signal(SignalKind::terminate())?;
-            let mut interrupt = signal(SignalKind::interrupt())?;
-            let mut signalled = async || {
-                tokio::select! {
-                    _ = terminate.recv() => {}
-                    _ = interrupt.recv() => {}
-                }
-            };
+            let mut signals = StopSignals::new()?;
             let service: ServiceRow = self.cluster.get_json(&service_path(self.service)).await?;
             let is_probed = command.is_some() && service.settings["protocol"] != "udp";
             let election = service.settings["election"].as_str().filter(|_| self.campaigns);
@@ -100,7 +92,7 @@ impl<'a> Registration<'a> {
             let status = tokio::select! {
                 never = registered => match never {},
                 status = exited => Some(status),
-                () = signalled() => None,
+                () = signals.next() => None,
             };
             lease.revoke().await;
             match (status, &mut child) {
@@ -108,7 +100,7 @@ impl<'a> Registration<'a> {
                 (None, None) => Ok(None),
                 (None, Some(child)) => tokio::select! {
                     status = stop(child, self.grace) => Ok(Some(status?).filter(|status| status.code().is_some())),
-                    () = signalled() => bail!("the command was killed"),
+                    () = signals.next() => bail!("the command was killed"),
                 },
             }
         })
@@ -174,10 +166,9 @@ impl<'a> Registration<'a> {
     }
 }
 
-fn start(mut command: Command) -> anyhow::Result<Child> {
+fn start(mut command: Command) -> anyhow::Result<Job> {
     // In a process group of its own, the command does not get the terminal's Ctrl-C before the target has left.
-    command.process_group(0).stdin(Stdio::null()).kill_on_drop(true);
-    command.spawn().context("cannot run the command")
+    Job::start(command.process_group(0).stdin(Stdio::null())).context("cannot run the command")
 }
 
 async fn until_listening(address: &str) {
@@ -190,11 +181,9 @@ async fn until_listening(address: &str) {
     }
 }
 
-async fn stop(child: &mut Child, grace: Duration) -> std::io::Result<ExitStatus> {
-    if timeout(grace, child.wait()).await.is_err()
-        && let Some(id) = child.id().and_then(|id| Pid::from_raw(id.cast_signed()))
-    {
-        let _ = kill_process_group(id, Signal::TERM); // it may have ended a moment ago
+async fn stop(job: &mut Job, grace: Duration) -> std::io::Result<ExitStatus> {
+    match timeout(grace, job.wait()).await {
+        Ok(ended) => ended,
+        Err(_) => job.stop(Duration::MAX).await,
     }
-    child.wait().await
 }

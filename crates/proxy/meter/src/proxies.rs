@@ -26,7 +26,7 @@ pub fn host() -> String {
 #[must_use]
 pub fn named(addresses: &[String]) -> Proxies {
     let token = std::env::var(TOKEN_VARIABLE).unwrap_or_default();
-    let proxy = |admin: &String| RunningProxy { host: host(), admin: admin.clone(), token: token.clone() };
+    let proxy = |admin: &String| RunningProxy { host: host(), admin: admin.clone(), token: token.clone(), taken: None };
     addresses.iter().map(|admin| (admin.clone(), proxy(admin))).collect()
 }
 

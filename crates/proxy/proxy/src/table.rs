@@ -109,8 +109,10 @@ impl Draft {
         let rules = Rules::new(&service.rules, previous.and_then(|previous| previous.rules.as_deref()))
             .map_err(|why| Problem::new(name, "rules", why))?;
         let earlier = previous.map_or(&[][..], |previous| &previous.routes);
-        let routes =
-            service.routes.iter().map(|route| Route::new(route, earlier.iter().find(|old| old.picks_like(route))));
+        let routes = service
+            .routes
+            .iter()
+            .map(|route| Route::new(route, earlier.iter().find(|old| old.written.picks_like(route))));
         let routes = routes.collect::<Result<_, _>>().map_err(|why| Problem::new(name, "routes", why))?;
         Ok(Self { service, acceptor, dialer, rules: rules.map(Arc::from), routes })
     }

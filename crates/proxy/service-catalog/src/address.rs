@@ -151,6 +151,17 @@ impl Network {
         self.0.contains(&ip.to_canonical())
     }
 
+    /// All addresses.
+    pub const EVERYBODY: [Self; 2] = [
+        Self(IpNet::new_assert(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0)),
+        Self(IpNet::new_assert(IpAddr::V6(Ipv6Addr::UNSPECIFIED), 0)),
+    ];
+
+    /// Whether all addresses of `other` are in the range.
+    pub fn covers(&self, other: &Self) -> bool {
+        self.0.contains(&other.0)
+    }
+
     /// The first and the last address.
     pub fn bounds(&self) -> (IpAddr, IpAddr) {
         (self.0.network(), self.0.broadcast())

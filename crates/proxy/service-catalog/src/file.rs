@@ -2,10 +2,12 @@
 //!
 //! Values are checked after they have lost their place in the text, so the line of a wrong value is looked up again by its key.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
+use quorate_text_file::NotUnicode;
 use serde::Deserialize;
 use toml::de::{DeArray, DeTable};
 
@@ -40,7 +42,7 @@ impl File {
     /// # Errors
     /// The first error of syntax or type; otherwise up to 20 wrong values.
     pub fn parse(bytes: &[u8], directory: &Path) -> Result<Self, Vec<FileError>> {
-        let text = decode(bytes).map_err(|error| vec![error])?;
+        let text = &*decode(bytes).map_err(|error| vec![error])?;
         let Sections { proxy, services } = toml::from_str(text).map_err(|error| {
             let line = error.span().map(|span| line_at(text.as_bytes(), span.start));
             vec![FileError { line, message: error.message().replace(char::is_control, " ") }]
@@ -140,16 +142,13 @@ impl FileError {
     }
 }
 
-fn decode(bytes: &[u8]) -> Result<&str, FileError> {
+fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, FileError> {
     if bytes.len() > FILE_BYTES_MAX {
         let message = format!("the file is larger than {} MiB: is it the right one?", FILE_BYTES_MAX >> 20);
         return Err(FileError { line: None, message });
     }
-    let text = str::from_utf8(bytes).map_err(|error| FileError {
-        line: Some(line_at(bytes, error.valid_up_to())),
-        message: "this is not UTF-8: save the file with that encoding".to_owned(),
-    })?;
-    Ok(text.strip_prefix('\u{feff}').unwrap_or(text))
+    let located = |NotUnicode { line }| FileError { line: Some(line), message: NotUnicode::ADVICE.to_owned() };
+    quorate_text_file::decode(bytes).map_err(located)
 }
 
 /// The line of the last of these nested keys that the file has. In a list, a key is a number from 1.

@@ -47,6 +47,13 @@ pub struct Route {
 }
 
 impl Route {
+    /// Whether `other` has the same conditions, and so is another version of this route.
+    pub fn picks_like(&self, other: &Self) -> bool {
+        let Self { host, methods, path, pattern, headers, .. } = self;
+        (host, methods, path, pattern, headers)
+            == (&other.host, &other.methods, &other.path, &other.pattern, &other.headers)
+    }
+
     /// Whether the route is for `host`, which has no port and no final dot.
     pub fn has_host(&self, host: &[u8]) -> bool {
         let is_host = |pattern: &String| match pattern.strip_prefix('*') {

@@ -149,6 +149,13 @@ impl<T: Clone> Entry<T> {
     }
 }
 
+impl<T: PartialEq> Entry<T> {
+    /// Its revision, unless its present value is `served`.
+    fn unless(&self, served: Option<&T>) -> Option<u64> {
+        (self.problem.is_some() || self.value.as_ref() != served).then_some(self.revision)
+    }
+}
+
 /// The keys of one service.
 #[derive(Clone, Debug, Default)]
 struct Keys {
@@ -256,6 +263,17 @@ impl Mirror {
     /// Each service, and the revision at which its settings were written.
     pub fn revisions(&self) -> impl Iterator<Item = (&str, u64)> {
         self.services.iter().filter_map(|(name, keys)| Some((&**name, keys.settings.as_ref()?.revision)))
+    }
+
+    /// The newest revision of a service's keys that `served` does not follow. `now` stands for that of a key that is deleted.
+    pub fn newest_refused(&self, name: &str, served: Option<&Service>, now: u64) -> Option<u64> {
+        let Keys { settings, targets } = self.services.get(name)?;
+        let served_targets = served.iter().flat_map(|served| &served.targets);
+        let served_targets: BTreeMap<_, _> = served_targets.map(|target| (&target.address, target)).collect();
+        let served = served.map(|served| Service { targets: Vec::new(), ..served.clone() });
+        let of_targets = targets.iter().filter_map(|(address, key)| key.unless(served_targets.get(address).copied()));
+        let of_deleted = served_targets.keys().any(|address| !targets.contains_key(*address)).then_some(now);
+        of_targets.chain(settings.as_ref()?.unless(served.as_ref())).chain(of_deleted).max()
     }
 
     /// Whether a key was left out because of a limit.
@@ -399,6 +417,19 @@ pub struct RunningProxy {
     pub admin: String,
     /// What `/report` demands.
     pub token: String,
+    /// How far it has followed the services. Proxies of 0.2.0 do not tell.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub taken: Option<Taken>,
+}
+
+/// Which changes of services a proxy has taken.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
+#[serde(default)]
+pub struct Taken {
+    /// It has taken or refused every change up to this revision.
+    pub revision: u64,
+    /// The services with the newest changes that it refuses, each with the revision of that change.
+    pub refused: BTreeMap<String, u64>,
 }
 
 #[cfg(test)]

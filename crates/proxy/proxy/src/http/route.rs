@@ -21,7 +21,7 @@ use super::rules::Rules;
 
 /// A route in the form in which it is served.
 pub(crate) struct Route {
-    pub(super) written: catalog::Route,
+    pub(crate) written: catalog::Route,
     pub(super) rules: Option<Box<Rules>>,
     prefix: Option<Prefix>,
     pattern: Option<Regex>,
@@ -95,13 +95,6 @@ impl Route {
             prefix: prefix.map(|prefix| Prefix { strict: path::strict(prefix), loose: path::loose(prefix) }),
             pattern: written.regex()?,
         })
-    }
-
-    /// Whether `written` has the same conditions, and so is a later version of this route.
-    pub(crate) fn picks_like(&self, written: &catalog::Route) -> bool {
-        let catalog::Route { host, methods, path, pattern, headers, .. } = &self.written;
-        (host, methods, path) == (&written.host, &written.methods, &written.path)
-            && (pattern, headers) == (&written.pattern, &written.headers)
     }
 
     pub(crate) fn rules(&self) -> Option<&Rules> {

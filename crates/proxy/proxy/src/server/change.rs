@@ -1,7 +1,7 @@
 //! A change of the configuration, in two steps: everything that can fail (reading certificates, binding ports) is done first and changes
 //! nothing, and then what is left cannot fail. So a refused change leaves no trace.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_service_catalog::{Catalog, Problem, Service};
@@ -24,10 +24,11 @@ impl Change {
     pub(super) fn prepare(catalog: Catalog, table: &Table, held: &Sockets, reserved: &Sockets) -> Self {
         let problems = catalog.problems_after(|name| table.services.get(name).map(|served| &served.service));
         let mut change = Self { problems, kept: BTreeMap::new(), changed: BTreeMap::new() };
-        for (name, service) in catalog.services {
+        for (name, service) in &catalog.services {
+            let name = name.clone();
             let previous = table.services.get(&name).map(Arc::as_ref);
             let is_in_force = |service: &Service| previous.is_some_and(|previous| previous.service == *service);
-            if (is_in_force(&service) && !previous.is_some_and(Served::is_stale))
+            if (is_in_force(service) && !previous.is_some_and(Served::is_stale))
                 || change.problems.iter().any(|problem| problem.service == name)
             {
                 change.keep(name, table);
@@ -36,9 +37,10 @@ impl Change {
             let bind = |draft| with_sockets(&name, draft, held, reserved);
             let prepare = |service| Draft::new(&name, service, previous).and_then(bind);
             let prepared = prepare(service.clone()).map_err(|problem| change.problems.push(problem)).ok();
-            let prepared = prepared.or_else(|| prepare(stand_in::locked(&service, previous)?).ok());
+            let prepared =
+                prepared.or_else(|| prepare(stand_in::locked(service, previous.map(|served| &served.service))?).ok());
             let prepared = prepared.or_else(|| {
-                let reweighted = stand_in::reweighted(&service, &previous?.service);
+                let reweighted = stand_in::reweighted(service, &previous?.service);
                 if is_in_force(&reweighted) {
                     return None;
                 }
@@ -55,7 +57,28 @@ impl Change {
             change.keep(problem.service.clone(), table);
             change.problems.push(problem);
         }
+        let refused: BTreeSet<_> = change.problems.iter().map(|problem| problem.service.clone()).collect();
+        for name in refused {
+            change.guard(&name, &catalog.services[&name], table, held);
+        }
         change
+    }
+
+    /// Gives the guards of the `refused` version to what stands in for it. A service that can neither have them nor be closed is left out.
+    fn guard(&mut self, name: &str, refused: &Service, table: &Table, held: &Sockets) {
+        let changed = self.changed.get(name).map(|(draft, _)| &draft.service);
+        let Some(stand_in) = changed.or_else(|| Some(&self.kept.get(name)?.service)) else { return };
+        let guarded = stand_in::guarded(stand_in, refused);
+        if guarded == *stand_in {
+            return;
+        }
+        let previous = table.services.get(name).map(Arc::as_ref);
+        let draft =
+            Draft::new(name, guarded, previous).or_else(|_| Draft::new(name, stand_in::closed(stand_in), previous));
+        let ports = Port::of(stand_in).filter_map(|port| Some((port, held.get(&port)?.clone()))).collect();
+        self.kept.remove(name);
+        let ports = self.changed.remove(name).map_or(ports, |(_, ports)| ports);
+        self.changed.extend(draft.ok().map(|draft| (name.to_owned(), (draft, ports))));
     }
 
     fn keep(&mut self, name: String, table: &Table) {

@@ -7,21 +7,24 @@
 //! | adds a `basic_auth` whose file cannot be used | that version, where this guard has no users |
 //! | differs only in targets and weights | that version, with the pages and users that were read before |
 //! | differs in more | the last version with the new weights. New targets, and groups that had no weight, may need the new settings, and get nothing |
+//!
+//! Whatever stands in is then [`guarded`]: it lets nobody in whom the refused version would keep out. If even that cannot be served, the
+//! service is [`closed`].
 
-use quorate_service_catalog::{Rules, Service};
+use std::collections::HashSet;
 
-use crate::{Served, guard};
+use quorate_service_catalog::rules::Guard;
+use quorate_service_catalog::{Network, Route, Rules, Service};
+
+use crate::guard;
 
 /// `refused`, where each new `basic_auth` with a file that cannot be used lets nobody pass. `None` if it has no such guard.
-pub(super) fn locked(refused: &Service, previous: Option<&Served>) -> Option<Service> {
+pub(super) fn locked(refused: &Service, previous: Option<&Service>) -> Option<Service> {
     let mut service = refused.clone();
-    lock(&mut service.rules, previous.map(|previous| &previous.service.rules));
+    lock(&mut service.rules, previous.map(|previous| &previous.rules));
     for route in &mut service.routes {
-        let earlier = previous.and_then(|previous| {
-            let at = previous.routes.iter().position(|earlier| earlier.picks_like(route))?;
-            Some(&previous.service.routes[at].rules)
-        });
-        lock(&mut route.rules, earlier);
+        let earlier = previous.and_then(|previous| previous.routes.iter().find(|earlier| earlier.picks_like(route)));
+        lock(&mut route.rules, earlier.map(|earlier| &earlier.rules));
     }
     (service != *refused).then_some(service)
 }
@@ -32,6 +35,76 @@ fn lock(rules: &mut Rules, earlier: Option<&Rules>) {
     if !had_users && let Some(guard) = &mut rules.basic_auth {
         guard.file.take_if(|file| !guard::is_file_of_users(file));
     }
+}
+
+/// `stand_in`, where a request has to pass the guards of `refused` too.
+pub(super) fn guarded(stand_in: &Service, refused: &Service) -> Service {
+    let mut service = stand_in.clone();
+    tighten(&mut service.rules, &refused.rules);
+    if let Some(client_ca) = refused.tls.as_ref().and_then(|tls| tls.client_ca.as_ref()) {
+        match &mut service.tls {
+            Some(tls) => tls.client_ca = Some(client_ca.clone()),
+            None => return closed(stand_in),
+        }
+    }
+    for (at, route) in refused.routes.iter().enumerate() {
+        // The requests of this route match no earlier one, so they get at least this far in the stand-in.
+        let is_earlier = |old: &&Route| refused.routes[..at].iter().any(|earlier| earlier.picks_like(old));
+        let reached = service.routes.iter().take_while(is_earlier).count();
+        let rest = &mut service.routes[reached..];
+        let may_skip = rest.iter().any(|old| !old.rules.skip.is_empty());
+        match rest.first_mut() {
+            Some(old) if old.picks_like(route) => tighten(&mut old.rules, &route.rules),
+            _ if may_skip || Guard::ALL.iter().any(|guard| route.rules.has(*guard)) => {
+                service.routes.insert(reached, Route { to: None, rules: for_nobody(), ..route.clone() });
+            }
+            _ => {}
+        }
+    }
+    for old in service.routes.iter_mut().filter(|old| !refused.routes.iter().any(|route| route.picks_like(old))) {
+        old.rules.skip.clear();
+    }
+    service
+}
+
+/// `service`, with its ports and for nobody.
+pub(super) fn closed(service: &Service) -> Service {
+    Service { routes: Vec::new(), rules: for_nobody(), ..service.clone() }
+}
+
+fn for_nobody() -> Rules {
+    Rules { deny: Network::EVERYBODY.into(), ..Rules::default() }
+}
+
+/// Adds the guards of `new`. Networks have to be allowed by both, and any other guard replaces the one of its kind.
+fn tighten(rules: &mut Rules, new: &Rules) {
+    let mut deny = new.deny.clone();
+    match (&mut rules.allow, &new.allow) {
+        (Some(old), Some(new)) if old != new => {
+            let mut both = Vec::new();
+            for (one, other) in [(&*old, new), (new, &*old)] {
+                add(&mut both, one.iter().filter(|network| other.iter().any(|wider| wider.covers(network))));
+            }
+            if both.is_empty() { deny.extend(Network::EVERYBODY) } else { *old = both }
+        }
+        (old @ None, new) => old.clone_from(new),
+        _ => {}
+    }
+    add(&mut rules.deny, &deny);
+    rules.skip.retain(|guard| new.skip.contains(guard));
+    rules.rate_limit = new.rate_limit.clone().or(rules.rate_limit.take());
+    rules.forward_auth = new.forward_auth.clone().or(rules.forward_auth.take());
+    if let Some(mut guard) = new.basic_auth.clone() {
+        let is_unusable = guard.file.take_if(|file| !guard::is_file_of_users(file)).is_some();
+        if !is_unusable || rules.basic_auth.is_none() {
+            rules.basic_auth = Some(guard);
+        }
+    }
+}
+
+fn add<'a>(networks: &mut Vec<Network>, more: impl IntoIterator<Item = &'a Network>) {
+    let mut known: HashSet<_> = networks.iter().map(Network::bounds).collect();
+    networks.extend(more.into_iter().filter(|network| known.insert(network.bounds())));
 }
 
 /// `previous`, with as much of the way in which `refused` divides the requests as is safe.
