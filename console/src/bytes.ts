@@ -12,6 +12,7 @@ const UNUSUAL = /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x
 const INVISIBLE = /[\p{C}\p{Z}]/u;
 /** A text area keeps tabs and line feeds, but changes carriage returns, and hides or obeys format characters. */
 const NOT_FOR_TEXT_AREAS = /[^\P{Cc}\t\n]|\p{Cf}/u;
+const BACKSLASHES = /(\\+)(?:x([0-9a-fA-F]{2}))?/g;
 
 export function fromText(text: string): Bytes {
   return fromBuffer(ENCODER.encode(text));
@@ -45,21 +46,35 @@ export function unescaped(text: string): Bytes {
   return fromText(text).replace(/\\(?:x([0-9a-fA-F]{2})|\\)/g, byte) as Bytes;
 }
 
-/** A value as it is shown and edited: as it is if it is plain text, and otherwise escaped. */
-export function shown(value: Bytes): { text: string; isEscaped: boolean } {
+/** A value as it is shown and edited, and how an edited text becomes a value again. */
+export function shown(value: Bytes): { text: string; isEscaped: boolean; read: (text: string) => Bytes } {
+  const hasCrLf = value.includes("\r\n") && !/(?<!\r)\n/.test(value);
+  const lines = hasCrLf ? value.replaceAll("\r\n", "\n") : value;
+  const withEnds = (text: string) => (hasCrLf ? text.replaceAll("\n", "\r\n") : text);
+  const plain = plainText(lines);
+  if (plain !== undefined) return { text: plain, isEscaped: false, read: (text) => fromText(withEnds(text)) };
+  return { text: escapedLines(value), isEscaped: true, read: unescapedLines };
+}
+
+function plainText(value: string): string | undefined {
   const text = decoded(value);
-  if (text !== undefined && !NOT_FOR_TEXT_AREAS.test(text)) return { text, isEscaped: false };
-  return { text: escapedLines(value), isEscaped: true };
+  return text === undefined || NOT_FOR_TEXT_AREAS.test(text) ? undefined : text;
 }
 
 /** Values that are compared. All are escaped if one has to be, or the byte 0x80 would look like the text `\x80`. */
 export function shownAlike(...values: (Bytes | undefined)[]): (string | undefined)[] {
-  const isEscaped = values.some((value) => value && shown(value).isEscaped);
+  const isEscaped = values.some((value) => value && plainText(value) === undefined);
   return values.map((value) => value && (isEscaped ? escapedLines(value) : decoded(value)));
 }
 
+/** Backslashes are doubled only before `xNN`, so that those of JSON and of paths look and are typed as anywhere else. */
 function escapedLines(value: Bytes): string {
-  return value.split("\n").map(escaped).join("\n");
+  const text = value.split("\n").map(escaped).join("\n");
+  return text.replace(BACKSLASHES, (all, run: string, digits?: string) => (digits ? all : run.slice(run.length / 2)));
+}
+
+function unescapedLines(text: string): Bytes {
+  return unescaped(text.replace(BACKSLASHES, (all, run: string, digits?: string) => (digits ? all : run + run)));
 }
 
 /** For a URL. Slashes are encoded too, or the browser would resolve `..` in a key. */

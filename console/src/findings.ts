@@ -120,12 +120,21 @@ function ofFailedBackups(schedules: Schedule[]): Finding[] {
   return [{ severity: "warning", what, why: sentence(reason), href: link("backups") }];
 }
 
-function ofWorkflows({ parked_executions: parked, branches_in_doubt: doubted }: Cluster): Finding[] {
+function ofWorkflows({
+  parked_executions: parked,
+  stuck_executions: stuck,
+  branches_in_doubt: doubted,
+}: Cluster): Finding[] {
   const found: Finding[] = [];
   if (parked) {
     const what = `${count(parked, "compensation")} ${parked === 1 ? "is" : "are"} parked`;
     const why = "Work is half undone until a person decides.";
     found.push({ severity: "warning", what, why, href: link("workflows", { view: "parked" }) });
+  }
+  if (stuck) {
+    const what = `${count(stuck, "execution")} ${stuck === 1 ? "is" : "are"} stuck`;
+    const why = "The list says what each one waits for.";
+    found.push({ severity: "warning", what, why, href: link("workflows", { view: "stuck" }) });
   }
   if (doubted) {
     const what = doubted === 1 ? "A branch of a commit is in doubt" : `${doubted} branches of commits are in doubt`;

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 
+import pytest
 from playwright.sync_api import expect
 from rig import b64, until
 
@@ -83,6 +84,18 @@ def test_the_tree_is_browsed_paged_and_searched_across_keyspaces(node, visit):
     expect(keys.get_by_role("listitem").first).to_have_text("/app/Needle:")
     tab.page.get_by_label("Search").fill("needle")
     expect(keys.get_by_role("listitem")).to_have_text(["/app/Needle:11 B"])
+
+
+@pytest.mark.parametrize("first", ['{\r\n"a": "C:\\\\x41",\r\n', '{\r\n"a": "\u200d\\\\",\n'], ids=["CRLF", "escaped"])
+def test_backslashes_are_stored_as_they_are_typed(node, visit, first):
+    put(node, "paths", first)
+    tab = visit(f"{node.url}/console/#/keys")
+    tab.link("paths").click()
+    tab.button("Edit").click()
+    tab.page.keyboard.press("Control+End")
+    tab.page.keyboard.type('"b": "D:\\\\data"\n}')
+    tab.do("Save")
+    assert stored(node, "paths") == [f'{first}"b": "D:\\\\data"{first[-2:].strip(",")}}}'.encode()]
 
 
 def test_markup_stays_text_and_bytes_and_large_numbers_stay_exact(node, visit):

@@ -81,6 +81,7 @@ interface Status {
   unanswered: SilentNode[];
   alarms: Alarm[];
   parked_executions?: number;
+  stuck_executions?: number;
   branches_in_doubt?: number;
   /** The members of the `_system` log. */
   system: number[];

@@ -15,6 +15,7 @@ export interface Summary {
   startDate: number;
   stopDate?: number;
   redriveCount: number;
+  stuck?: { reason: string };
   compensation?: {
     status: string;
     reason?: string;

@@ -3,7 +3,7 @@
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { type Entry, loadEntry, put, remove } from "../../api/keys";
 import type { User } from "../../api/user";
-import { type Bytes, escaped, fromText, shown, unescaped } from "../../bytes";
+import { type Bytes, escaped, shown } from "../../bytes";
 import { size } from "../../format";
 import { Action, Guarded } from "../../parts/action";
 import { Card, Empty, Facts, Loaded, Notice } from "../../parts/basics";
@@ -12,7 +12,7 @@ import { usePoll } from "../../poll";
 import { link } from "../../route";
 import { KeyHistory } from "./history";
 
-const ESCAPED = "The value is not plain text, so \\xNN stands for a byte, and \\\\ for a backslash.";
+const ESCAPED = "The value is not plain text, so \\xNN stands for a byte. Backslashes before it are doubled.";
 const UNCOMPARED = "This keyspace cannot compare revisions, so a change that somebody made meanwhile is lost.";
 
 /** Unsaved edits, by user and key. They outlast the editor, which the login replaces when a token expires. */
@@ -114,7 +114,7 @@ function Editor({
   draftId,
   onClose,
 }: Props & { first: Entry; now: Entry | null; draftId: string; onClose: () => void }) {
-  const { text, isEscaped } = useMemo(() => shown(first.value), [first]);
+  const { text, isEscaped, read } = useMemo(() => shown(first.value), [first]);
   const [draft, setDraft] = useState(drafts.get(draftId)?.draft ?? text);
   const [base, setBase] = useState((drafts.get(draftId) ?? { base: first }).base);
   useLayoutEffect(() => {
@@ -124,7 +124,7 @@ function Editor({
   const area = useRef<HTMLTextAreaElement>(null);
   useLayoutEffect(() => area.current?.focus(), []);
   const before = base?.value;
-  const value = useMemo(() => (isEscaped ? unescaped(draft) : fromText(draft)), [draft, isEscaped]);
+  const value = useMemo(() => read(draft), [draft, read]);
 
   const save = async () => {
     await put(name, value, compares ? base : "anything");

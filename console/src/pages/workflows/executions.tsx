@@ -16,6 +16,10 @@ export type Query = Record<string, string | undefined>;
 
 export const STATUSES = ["running", "succeeded", "failed", "timed_out", "aborted"];
 const REDRIVABLE = ["failed", "timed_out", "aborted", "parked"];
+const CONCERNS: Record<string, { column: string; none: string } | undefined> = {
+  parked: { column: "Parked because", none: "No compensation is parked" },
+  stuck: { column: "Stuck because", none: "No execution is stuck" },
+};
 const AGES: [string, string][] = [
   ["", "Any time"],
   ["15m", "Last 15 minutes"],
@@ -46,7 +50,7 @@ export function Executions({ user, query }: { user: User; query: Query }) {
   const current = (old: Summary) => rows.find((row) => row.executionArn === old.executionArn) ?? old;
   const all = chosen.on === pages.path ? chosen.all.map(current) : [];
   const choose = (all: Summary[]) => setChosen({ on: pages.path, all });
-  const isParked = status === "parked";
+  const concern = CONCERNS[status ?? ""];
   const hasOneMachine = Boolean(machine || map_run);
 
   const tools = (
@@ -76,8 +80,8 @@ export function Executions({ user, query }: { user: User; query: Query }) {
           <a href={here({ execution: short(one.executionArn) })}>{one.name}</a>
         </th>
         {!hasOneMachine && <td>{owner.includes("/") ? owner : <a href={here({ machine: owner })}>{owner}</a>}</td>}
-        <td class={isParked ? "wraps" : undefined}>
-          {isParked ? one.compensation?.reason : <Status of={statusOf(one)} />}
+        <td class={concern && "wraps"}>
+          {concern ? (one.stuck ?? one.compensation)?.reason : <Status of={statusOf(one)} />}
         </td>
         <td class="number">{time(one.startDate)}</td>
         <td class="number">{took(one)}</td>
@@ -87,7 +91,7 @@ export function Executions({ user, query }: { user: User; query: Query }) {
   const columns = [
     "Execution",
     ...(hasOneMachine ? [] : ["Machine"]),
-    isParked ? "Parked because" : "Status",
+    concern?.column ?? "Status",
     "#Started",
     "#Took",
   ];
@@ -98,6 +102,8 @@ export function Executions({ user, query }: { user: User; query: Query }) {
           These compensations wait for a person. Select one, and either remove the cause and <b>redrive</b> it, or undo
           the step yourself and <b>skip</b> it.
         </p>
+      ) : view === "stuck" ? (
+        <p class="quiet">These executions have made no progress for a long time. They go on when the cause is gone.</p>
       ) : (
         <>
           {map_run && <MapRun arn={map_run} />}
@@ -135,8 +141,8 @@ export function Executions({ user, query }: { user: User; query: Query }) {
                 <Table label="executions" stacks columns={columns}>
                   {rows.map(row)}
                 </Table>
-              ) : isParked ? (
-                <Empty title="No compensation is parked" />
+              ) : concern ? (
+                <Empty title={concern.none} />
               ) : name || since || until || status ? (
                 <Empty title="No execution matches">{next && "Older ones are on the next page."}</Empty>
               ) : (

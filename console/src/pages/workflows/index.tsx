@@ -22,6 +22,7 @@ const VIEWS = {
   machines: "Machines",
   queues: "Queues",
   parked: "Parked",
+  stuck: "Stuck",
   commits: "Commits in doubt",
   shards: "Shards",
 };
@@ -68,8 +69,9 @@ export function WorkflowsPage({ user }: { user: User }) {
     if (name && user.lacksGrant("workflow", name, "see")) return <Denied what={name} grant={`see workflow ${name}`} />;
     if (execution) return <OneExecution key={execution} user={user} name={execution} query={query} />;
     if (view === "machines" && !machine) return <Machines />;
-    if (machine && view !== "parked") return <OneMachine key={machine} user={user} name={machine} query={query} />;
-    return <Executions user={user} query={view === "parked" ? { ...query, status: "parked" } : query} />;
+    const isConcern = view === "parked" || view === "stuck";
+    if (machine && !isConcern) return <OneMachine key={machine} user={user} name={machine} query={query} />;
+    return <Executions user={user} query={isConcern ? { ...query, status: view } : query} />;
   };
   return (
     <Page title="Workflows" tools={!seesAll && <TextFilter name="machine" label="State machine" />}>
