@@ -1,12 +1,13 @@
 //! A node that runs, and the order in which it stops.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use futures_util::future::LocalBoxFuture;
 use quorate_node::keyspace::{Directory, Keyspace, Message};
 use quorate_node::membership::Membership;
 use quorate_runtime::net::Exchange;
+use quorate_workflow_host::Workflows;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -27,6 +28,7 @@ pub(crate) struct Running {
     pub exchange: Exchange<Message>,
     pub directory: watch::Receiver<Directory>,
     pub membership: Membership,
+    pub workflows: Workflows,
     /// What the node's own file says. The cluster's setting comes first.
     pub failover_min: Duration,
     /// Ends only when gossip fails.
@@ -58,7 +60,9 @@ impl Running {
                 // 1. The ports refuse new connections, streams end, and running calls get their answers.
                 // 2. Only then does it give up its places and its leads: a write that is under way at a member which is removed may never
                 //    learn its outcome. It works on until the others go on without it.
-                // 3. The log writes what waits.
+                // 3. The calls of workflows that it has begun finish, while the next heads begin the new ones.
+                // 4. The log writes what waits.
+                let told = Instant::now();
                 self.stop_gateways.send_replace(true);
                 let drained = async {
                     let _ = timeout(STOP_TIMEOUT, &mut self.gateway).await; // calls that are not done by then are cut off
@@ -67,6 +71,7 @@ impl Running {
                     let lease = self.directory.borrow().state.settings.failover_min().unwrap_or(self.failover_min);
                     let relieved = self.directory.wait_for(|it| !it.state.can_be_relieved(me));
                     let _ = timeout(RELIEF_TIMEOUT + lease, relieved).await;
+                    self.workflows.finish_calls(told).await;
                     self.membership.leave().await;
                     self.stop_loops.send_replace(true);
                 };

@@ -85,7 +85,7 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
         let begun_s = folder::begun_s(&config.data);
         spawn_local(frontend.snapshots.clone().back_up_regularly(config.backup.clone(), destination, begun_s));
     }
-    let starting = parts.start(config.bounds.gateway_thread_count(), ports.clients, frontend, workflows);
+    let starting = parts.start(config.bounds.gateway_thread_count(), ports.clients, frontend, workflows.clone());
     let (gateway, threads) = starting.await.with_context(|| cannot_start(file))?;
     let gateway = spawn_local(gateway);
     tracing::info!(
@@ -107,6 +107,7 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
         exchange: node.exchange,
         directory: node.directory,
         membership,
+        workflows,
         failover_min: config.bounds.failover_min(),
         gossip,
         sampler,

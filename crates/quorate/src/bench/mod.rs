@@ -102,7 +102,7 @@ pub struct BenchArgs {
     #[arg(long, env = "QUORATE_BENCH_KEEP")]
     pub keep: bool,
     /// How to print the result.
-    #[arg(long, value_enum, default_value_t = Output::Text)]
+    #[arg(long, short, short_alias = 'w', alias = "write-out", value_enum, default_value_t = Output::Text)]
     pub output: Output,
 }
 

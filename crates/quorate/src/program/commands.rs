@@ -67,6 +67,13 @@ pub enum Command {
         #[arg(last = true, required = true)]
         run: Vec<OsString>,
     },
+    /// Run a command, and end all that it starts when it ends or its owner does.
+    #[command(hide = true)]
+    Keeper {
+        owner: i32,
+        #[arg(last = true, required = true)]
+        run: Vec<OsString>,
+    },
     /// Evaluate JSONata for the process that started this.
     #[command(hide = true)]
     JsonataWorker,
@@ -231,7 +238,7 @@ pub struct Local<V: Subcommand> {
     #[command(subcommand)]
     verb: V,
     /// How to print.
-    #[arg(long, value_enum, default_value_t, global = true)]
+    #[arg(long, short, short_alias = 'w', alias = "write-out", value_enum, default_value_t, global = true)]
     output: Output,
 }
 
@@ -293,6 +300,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         Command::Latency(args) => latency::run(&args),
         Command::Recover(args) => recover::run(&args),
         Command::Guarded { run } => guarded(&run),
+        Command::Keeper { owner, run } => match quorate_job::keep(owner, &run)? {},
         Command::JsonataWorker => Ok(quorate_jsonata::serve()?),
         Command::Man(args) => man::run(&args, program()),
         Command::Completion { shell } => {

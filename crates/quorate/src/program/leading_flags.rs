@@ -26,7 +26,9 @@ pub fn moved(program: &Command, words: &[OsString]) -> Vec<OsString> {
     let Some((name, mut rest)) = words.split_first() else { return Vec::new() };
     let mut leading = Vec::new();
     while let Some(flag) = rest.first().and_then(|word| flag_of(program, word)) {
-        let has_its_value = flag.is_require_equals_set() || rest[0].as_encoded_bytes().contains(&b'=');
+        let word = rest[0].as_encoded_bytes();
+        let is_joined = word.contains(&b'=') || !word.starts_with(b"--") && word.len() > "-o".len();
+        let has_its_value = flag.is_require_equals_set() || is_joined;
         let length = if has_its_value { 1 } else { 2 };
         let Some((given, after)) = rest.split_at_checked(length) else { return words.to_vec() };
         leading.push((flag, given));
@@ -48,10 +50,17 @@ pub fn moved(program: &Command, words: &[OsString]) -> Vec<OsString> {
     [name].into_iter().chain(names).chain(leading).chain(arguments).cloned().collect()
 }
 
-/// The flag of `program` that a word such as `--output` or `--output=json` names.
+/// The flag of `program` that a word such as `--output`, `--output=json` or `-o` names.
 fn flag_of<'p>(program: &'p Command, word: &OsStr) -> Option<&'p Arg> {
     let word = word.to_string_lossy();
-    let long = word.strip_prefix("--")?.split('=').next()?;
+    let Some(long) = word.strip_prefix("--") else {
+        let short = word.strip_prefix('-')?.chars().next()?;
+        let is_named = |flag: &&Arg| {
+            flag.get_short().into_iter().chain(flag.get_all_short_aliases().unwrap_or_default()).any(|it| it == short)
+        };
+        return program.get_arguments().find(is_named);
+    };
+    let long = long.split('=').next()?;
     let is_named =
         |flag: &&Arg| flag.get_long() == Some(long) || flag.get_all_aliases().unwrap_or_default().contains(&long);
     program.get_arguments().find(is_named)

@@ -55,7 +55,12 @@ fn program() -> clap::Command {
 
 fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
     let mut program = program();
-    let words = leading_flags::moved(&program, words);
+    let mut words = leading_flags::moved(&program, words);
+    if let [_, only] = &mut words[..]
+        && only == "version"
+    {
+        *only = "--version".into(); // the command of that name needs a verb
+    }
     let mut matches = program.try_get_matches_from_mut(words)?;
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut program))
 }
@@ -181,6 +186,8 @@ mod tests {
             ("--insecure-skip-tls-verify node ca show", "node ca show --insecure-skip-tls-verify"),
             ("--output json lock job -- ls --output x", "lock job --output json -- ls --output x"),
             ("--output json --endpoints a:1 get k --output text", "get k --endpoints a:1"),
+            ("-o json get k", "get k -w json"),
+            ("-wjson status", "status --write-out=json"),
             ("--output json check all", "check all --output json"),
             ("--endpoints a:1 bench put", "bench put --endpoints a:1"),
         ] {

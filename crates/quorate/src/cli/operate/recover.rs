@@ -39,7 +39,7 @@ pub struct RecoverArgs {
     #[arg(long, value_name = "NAME")]
     new_cluster: Option<String>,
     /// How to print.
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(long, short, short_alias = 'w', alias = "write-out", value_enum, default_value_t)]
     output: Output,
 }
 

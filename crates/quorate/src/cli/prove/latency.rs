@@ -37,7 +37,7 @@ pub struct LatencyArgs {
     #[arg(long, value_name = "HOST:PORT")]
     peer: Option<String>,
     /// How to print.
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(long, short, short_alias = 'w', alias = "write-out", value_enum, default_value_t)]
     output: Output,
 }
 

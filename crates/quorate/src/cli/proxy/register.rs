@@ -10,7 +10,7 @@ use quorate_timing::duration::{self, some_seconds};
 use super::service::say_changed;
 use super::targets::{TargetName, TargetSettings};
 use crate::cli::shared::log::LogArgs;
-use crate::cli::shared::{Remote, end_like, guarded_command};
+use crate::cli::shared::{Remote, end_like};
 
 /// Registers a target under a lease.
 #[derive(clap::Args, Debug)]
@@ -59,6 +59,6 @@ pub(super) async fn register(remote: &Remote, args: RegisterArgs) -> anyhow::Res
         grace: args.grace,
         on_registered: &on_registered,
     };
-    let command = (!args.run.is_empty()).then(|| guarded_command(&args.run));
+    let command = (!args.run.is_empty()).then(|| quorate_job::command(&args.run));
     registration.run(command).await?.map_or(Ok(()), end_like)
 }

@@ -2,7 +2,8 @@
 
 use anyhow::bail;
 use http::Method;
-use quorate_control_plane::{SERVICES_PATH, service_path};
+use quorate_control_plane::taken::{self, NotTaken};
+use quorate_control_plane::{SERVICES_PATH, reports, service_path};
 use quorate_service_catalog::check_name;
 use quorate_service_catalog::stored::{Changed, ServiceList, ServiceRow};
 use serde_json::Value;
@@ -75,7 +76,7 @@ pub async fn service(remote: &Remote, command: ServiceCommand) -> anyhow::Result
         ServiceCommand::Create { name, settings } => {
             let path = format!("{}?if_revision=0&dry_run={}", service_path(&name), settings.dry_run);
             let changed = change(remote, Method::PUT, &path, &settings.fields()?).await?;
-            say_changed(remote, &changed, &format!("created {name}"))
+            say_taken(remote, &name, &changed, &format!("created {name}")).await
         }
         ServiceCommand::Update { name, settings, mut if_revision } => {
             let fields = settings.fields()?;
@@ -89,7 +90,8 @@ pub async fn service(remote: &Remote, command: ServiceCommand) -> anyhow::Result
             }
             let condition = if_revision.map(|revision| format!("&if_revision={revision}")).unwrap_or_default();
             let path = format!("{}?dry_run={}{condition}", service_path(&name), settings.dry_run);
-            say_changed(remote, &change(remote, method, &path, &fields).await?, &format!("updated {name}"))
+            let changed = change(remote, method, &path, &fields).await?;
+            say_taken(remote, &name, &changed, &format!("updated {name}")).await
         }
         ServiceCommand::List => {
             let list: ServiceList = remote.http_get(SERVICES_PATH).await?;
@@ -102,7 +104,7 @@ pub async fn service(remote: &Remote, command: ServiceCommand) -> anyhow::Result
             if !changed.changed {
                 bail!("there is no service {name}: `quorate service list` shows which there are");
             }
-            say_changed(remote, &changed, &format!("deleted {name}"))
+            say_taken(remote, &name, &changed, &format!("deleted {name}")).await
         }
     }
 }
@@ -115,6 +117,35 @@ pub(super) fn name(text: &str) -> Result<String, String> {
 pub(super) async fn change(remote: &Remote, method: Method, path: &str, fields: &Value) -> anyhow::Result<Changed> {
     let body = if fields.is_null() { String::new() } else { fields.to_string() };
     remote.http_once(method, path, body.into()).await
+}
+
+/// Waits for the proxies, and fails if one refuses the change. One that has just died is only named, or it would fail every deployment.
+pub(super) async fn say_taken(remote: &Remote, service: &str, changed: &Changed, done: &str) -> anyhow::Result<()> {
+    let cluster = &remote.cluster();
+    let waited =
+        if changed.changed { taken::wait(cluster, service, changed.revision).await } else { Ok(NotTaken::default()) };
+    let NotTaken { refusing, silent } = waited.unwrap_or_else(|why| {
+        aside(&format!("warning: cannot tell whether the proxies have taken the change: {why:#}"));
+        NotTaken::default()
+    });
+    for name in silent.keys() {
+        aside(&format!("warning: the proxy {name} has not confirmed the change; `quorate proxy list` shows its state"));
+    }
+    if refusing.is_empty() {
+        return say_changed(remote, changed, done);
+    }
+    let sample = reports::sample(Some(cluster), &refusing, service).await;
+    let reason = |name: &String| match sample.reports.get(name) {
+        Some(Ok(report)) if !report.problems.is_empty() => {
+            format!("the proxy {name} refuses it: {}", report.problems.join("; "))
+        }
+        _ => format!("the proxy {name} refuses it, and its log says why"),
+    };
+    let reasons: Vec<_> = refusing.keys().map(reason).collect();
+    bail!(
+        "the change of {service} is stored, but {}. A proxy takes it as soon as the problem is gone",
+        reasons.join(". And ")
+    )
 }
 
 pub(super) fn say_changed(remote: &Remote, changed: &Changed, done: &str) -> anyhow::Result<()> {

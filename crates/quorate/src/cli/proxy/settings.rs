@@ -2,7 +2,6 @@
 //!
 //! They become one JSON merge patch, so that the node alone decides what is valid, and this program can set what a newer node knows.
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
@@ -115,15 +114,7 @@ fn assign(fields: &mut Value, key: &str, value: Value) -> anyhow::Result<()> {
 }
 
 fn read_file(path: &Path) -> anyhow::Result<Value> {
-    let (mut text, limit) = (String::new(), FILE_BYTES_MAX as u64 + 1);
-    let read = match path.to_str() {
-        Some("-") => std::io::stdin().take(limit).read_to_string(&mut text),
-        _ => std::fs::File::open(path).and_then(|file| file.take(limit).read_to_string(&mut text)),
-    };
-    let path = path.display();
-    if read.with_context(|| format!("cannot read {path}"))? > FILE_BYTES_MAX {
-        bail!("{path} is longer than {FILE_BYTES_MAX} bytes: is it the right file?");
-    }
+    let (text, path) = (crate::cli::shared::read_file(path, FILE_BYTES_MAX)?, path.display());
     let fields: Value = if text.trim_start().starts_with('{') {
         serde_json::from_str(&text).with_context(|| format!("{path} is no JSON"))?
     } else {

@@ -8,7 +8,7 @@ use quorate_service_catalog::{DEFAULT_GROUP, check_target_address};
 use serde_json::{Value, json};
 
 use super::register::{RegisterArgs, register};
-use super::service::{change, name, say_changed};
+use super::service::{change, name, say_taken};
 use crate::cli::shared::{Line, Remote, Table, left, right};
 
 /// Works with the targets of a service.
@@ -147,7 +147,7 @@ pub async fn target(remote: &Remote, command: TargetCommand) -> anyhow::Result<(
     if !changed.changed {
         bail!("{service} has no target {address}: `quorate target list {service}` shows its targets");
     }
-    say_changed(remote, &changed, &format!("{done} {address}"))
+    say_taken(remote, &service, &changed, &format!("{done} {address}")).await
 }
 
 async fn list(remote: &Remote, service: Option<&str>) -> anyhow::Result<()> {

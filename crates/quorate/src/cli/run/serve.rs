@@ -34,7 +34,7 @@ pub struct ServeArgs {
     #[arg(long)]
     check: bool,
     /// How --check prints.
-    #[arg(long, value_enum, default_value_t, requires = "check")]
+    #[arg(long, short, short_alias = 'w', alias = "write-out", value_enum, default_value_t, requires = "check")]
     output: Output,
     /// Also be a machine of JLB: a role with its flags, like tracker or 'host-agent --serve 203.0.113.1:80'.
     #[arg(long, value_name = "ROLE")]

@@ -10,6 +10,8 @@ use quorate_cluster_client::Credentials;
 
 use super::CredentialArgs;
 
+const ETCDCTL_VARIABLE: &str = "ETCDCTL_ENDPOINTS";
+
 /// Addresses of nodes, each as `host:port` or with `https://` before it, and the credentials for them. There is at least one address.
 #[derive(Clone, Debug)]
 pub struct Endpoints {
@@ -23,7 +25,7 @@ pub struct Endpoints {
 /// The addresses as the user writes them.
 #[derive(Args)]
 struct RawEndpoints {
-    /// Addresses of nodes, with commas between; the first that answers is asked.
+    /// Addresses of nodes, with commas between; the first that answers is asked. Without this and its variable, `ETCDCTL_ENDPOINTS` counts.
     #[arg(
         long,
         env = ENDPOINTS_VARIABLE,
@@ -52,7 +54,13 @@ impl Deref for Endpoints {
 
 impl FromArgMatches for Endpoints {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let raw = RawEndpoints::from_arg_matches(matches)?;
+        let mut raw = RawEndpoints::from_arg_matches(matches)?;
+        let mut is_named = matches.value_source("endpoints") != Some(ValueSource::DefaultValue);
+        // etcdctl's user and certificates count, so its cluster must, too.
+        if let Some(named) = std::env::var(ETCDCTL_VARIABLE).ok().filter(|named| !is_named && !named.trim().is_empty())
+        {
+            (raw.endpoints, is_named) = (vec![named], true);
+        }
         let addresses = endpoints(&raw.endpoints);
         if addresses.is_empty() {
             let why = "no node is named: say --endpoints 127.0.0.1:2379, or leave it and QUORATE_ENDPOINTS out";
@@ -60,7 +68,6 @@ impl FromArgMatches for Endpoints {
         }
         let credentials = raw.credentials.read(&raw.endpoints);
         let credentials = credentials.map_err(|why| clap::Error::raw(ErrorKind::ValueValidation, why))?;
-        let is_named = matches.value_source("endpoints") != Some(ValueSource::DefaultValue);
         Ok(Self { addresses, credentials, is_named })
     }
 

@@ -2,6 +2,7 @@
 
 mod credentials;
 mod endpoints;
+mod given_file;
 mod guarded;
 pub mod log;
 pub mod new_file;
@@ -10,7 +11,8 @@ mod terminal;
 
 pub use credentials::CredentialArgs;
 pub use endpoints::Endpoints;
-pub use guarded::{end_like, guarded, guarded_command};
+pub use given_file::read_file;
+pub use guarded::{end_like, guarded};
 pub use remote::Remote;
 pub use terminal::{
     Consent, Line, Output, Table, aside, confirm, emit, emit_paragraph, facts, harmless, harmless_lines, left,

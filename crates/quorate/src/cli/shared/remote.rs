@@ -21,7 +21,7 @@ pub struct Remote {
     #[command(flatten)]
     pub endpoints: Endpoints,
     /// How to print.
-    #[arg(long, value_enum, default_value_t, global = true)]
+    #[arg(long, short, short_alias = 'w', alias = "write-out", value_enum, default_value_t, global = true)]
     pub output: Output,
     /// How long to wait for an answer.
     #[arg(long, alias = "timeout-s", default_value = "10s", global = true, value_parser = some_seconds)]

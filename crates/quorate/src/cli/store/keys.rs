@@ -1,6 +1,8 @@
 //! `quorate get`, `put`, `del` and `compact`, which talk to a cluster as any etcd client would.
 
-use anyhow::{Context, bail};
+use std::io::IsTerminal as _;
+
+use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use quorate_etcd::{client, convert};
 use quorate_etcd_messages::etcdserverpb as pb;
@@ -10,7 +12,9 @@ use quorate_frontend::compare_and_set;
 use quorate_kv::{Delete, LeaseId, Op, OpDone, Put, Span};
 use quorate_node::parse::{self, Fence, prefix_end};
 
-use crate::cli::shared::{Line, Remote};
+use quorate_service_catalog::stored::SERVICES_PREFIX;
+
+use crate::cli::shared::{Consent, Line, Remote};
 
 /// Which keys.
 #[derive(clap::Args, Clone, Debug)]
@@ -122,8 +126,8 @@ pub(super) fn headed<'k>(head: &str, kvs: impl IntoIterator<Item = &'k KeyValue>
 pub struct PutArgs {
     /// The key.
     key: String,
-    /// The value; `-` reads it from standard input.
-    value: String,
+    /// The value; `-` or none reads it from standard input.
+    value: Option<String>,
     /// The lease that the key is deleted with, in hexadecimal.
     #[arg(long, default_value = "0", value_parser = parse::lease)]
     lease: LeaseId,
@@ -193,13 +197,19 @@ async fn write_at(
     }
 }
 
-/// The value as it is given, or standard input in place of `-`.
-pub(super) fn value(given: String) -> anyhow::Result<Bytes> {
-    if given != "-" {
-        return Ok(given.into());
+/// The value as it is given, or standard input in place of `-` or of none.
+pub(super) fn value(given: Option<String>) -> anyhow::Result<Bytes> {
+    const MISSING: &str = "there is no value: give one, which may be '', or pipe it in";
+    let is_named = given.is_some();
+    match given {
+        Some(given) if given != "-" => return Ok(given.into()),
+        None if std::io::stdin().is_terminal() => bail!(MISSING),
+        _ => {}
     }
     let mut value = Vec::new();
     std::io::Read::read_to_end(&mut std::io::stdin(), &mut value).context("cannot read the value")?;
+    // A script whose variable is empty and not quoted must not empty a key.
+    ensure!(is_named || !value.is_empty(), MISSING);
     Ok(value.into())
 }
 
@@ -223,12 +233,19 @@ pub struct DelArgs {
     /// Do it once, however often this is run with the same ID within some minutes: it prints the first answer again.
     #[arg(long, value_name = "ID", value_parser = parse::operation_id)]
     operation_id: Option<Bytes>,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 /// Runs `quorate del`.
 pub async fn del(remote: &Remote, args: DelArgs) -> anyhow::Result<()> {
     let (key, range_end) = args.keys.range();
     let delete = Delete { span: Span::of(key.clone(), range_end), prev_kv: args.prev_kv };
+    if key[..] == [0] && delete.span == Span::From(key.clone()) || delete.span == Span::all() {
+        args.consent.ask("Delete all keys? The services of proxies and the fleet of JLB are among them.")?;
+    } else if key.len() < SERVICES_PREFIX.len() && delete.span.contains(SERVICES_PREFIX.as_bytes()) {
+        args.consent.ask("Delete these keys? The services of proxies are among them.")?;
+    }
     let id = args.operation_id.as_ref();
     let answer = match args.if_revision {
         None => {

@@ -1,12 +1,11 @@
 //! `quorate lock`: runs a command while a lock is held, and stops the command when the lock is lost.
 //!
 //! When the lock may not be used any more, the command and all processes that it started are told to end (TERM). They are killed before
-//! anybody else can have the lock. If `quorate lock` itself dies, the command dies with it, but the processes that the command started do
-//! not: then the fence protects against late writes.
+//! anybody else can have the lock. The lock is given back only after all of them have ended, and they die if `quorate lock` does.
 
 use std::ffi::OsString;
 use std::process::ExitStatus;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
@@ -15,20 +14,15 @@ use http::Method;
 use quorate_client::api::{ClaimRow, LOCKS_PATH, LockRow, encoded, path_of};
 use quorate_client::{Client, Lock, LockOptions, Loss, WhenCutOff};
 use quorate_gateway::v1::LockPage;
+use quorate_job::{Job, StopSignals};
 use quorate_timing::duration;
-use rustix::process::{Pid, Signal, getpid, kill_process, set_child_subreaper};
-use tokio::process::Child;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
 
-use crate::cli::shared::{Line, Remote, aside, end_like, guarded_command, say};
+use crate::cli::shared::{Line, Remote, aside, end_like, say};
 
 /// The environment variable with the leases of all locks around this one. With it, the cluster detects clients that wait for each other in
 /// a ring.
 const WITHIN_VARIABLE: &str = "QUORATE_WITHIN";
-/// How often to check whether all processes that a command started have ended.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long a command has to end after it was told to.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long before anybody else can have the lock its command is killed.
@@ -219,6 +213,9 @@ pub(super) fn client(remote: &Remote) -> Client {
 }
 
 async fn hold(remote: &Remote, wanted: Wanted) -> anyhow::Result<()> {
+    if wanted.name == "ls" && wanted.run.is_empty() {
+        aside("this takes a lock named ls. `quorate lock list` lists locks");
+    }
     let client = client(remote);
     let mut options = client.lock(wanted.name).duration(wanted.duration).owner(owner());
     if let CutOff::Block = wanted.when_cut_off {
@@ -241,14 +238,13 @@ async fn hold(remote: &Remote, wanted: Wanted) -> anyhow::Result<()> {
 
 /// Waits for a lock, and runs a command while it is held. Before the program ends, the cluster has heard that the lock is given back.
 pub(super) async fn run_while_held(client: &Client, options: LockOptions, run: &[OsString]) -> anyhow::Result<()> {
-    let mut ending = signal(SignalKind::terminate())?;
+    let mut signals = StopSignals::new()?;
     let lock = tokio::select! {
         lock = options.acquire() => Some(lock),
-        _ = tokio::signal::ctrl_c() => None,
-        _ = ending.recv() => None,
+        () = signals.next() => None,
     };
     let done = match lock {
-        Some(Ok(lock)) => run_under(lock, run).await,
+        Some(Ok(lock)) => run_under(lock, run, signals.next()).await,
         Some(Err(refused)) => Err(refused.into()),
         None => Ok(None),
     };
@@ -257,7 +253,11 @@ pub(super) async fn run_while_held(client: &Client, options: LockOptions, run: &
 }
 
 /// Runs a command while a lock is held, and returns how the command ended. Without a command, holds the lock until Ctrl-C.
-async fn run_under(lock: Lock, run: &[OsString]) -> anyhow::Result<Option<ExitStatus>> {
+async fn run_under(
+    lock: Lock,
+    run: &[OsString],
+    ended: impl Future<Output = ()>,
+) -> anyhow::Result<Option<ExitStatus>> {
     let (failed, failure) = oneshot::channel();
     lock.on_failure(move |loss| {
         let _ = failed.send(loss); // the command may have ended
@@ -269,13 +269,6 @@ async fn run_under(lock: Lock, run: &[OsString]) -> anyhow::Result<Option<ExitSt
                 "the lock is lost: it ran out, or was broken (`quorate lock show`). Somebody else may have it",
         })
     };
-    let mut ending = signal(SignalKind::terminate())?;
-    let ended = async {
-        tokio::select! {
-            _ = tokio::signal::ctrl_c() => {}
-            _ = ending.recv() => {}
-        }
-    };
     if run.is_empty() {
         say!("{} is held with fence {}", lock.name(), lock.fence().unwrap_or_default());
         tokio::select! {
@@ -285,9 +278,9 @@ async fn run_under(lock: Lock, run: &[OsString]) -> anyhow::Result<Option<ExitSt
         lock.unlock().await;
         return Ok(None);
     }
-    let mut child = start(&lock, run)?;
+    let mut job = start(&lock, run)?;
     tokio::select! {
-        status = child.wait() => {
+        status = job.wait() => {
             let status = status?;
             match lock.finish().await {
                 Err(loss) if status.success() => Err(lost(loss)), // it was lost while the command ran, but nobody heard of it in time
@@ -295,57 +288,22 @@ async fn run_under(lock: Lock, run: &[OsString]) -> anyhow::Result<Option<ExitSt
             }
         }
         () = ended => {
-            stop(&mut child, lock.until_others().saturating_sub(KILL_MARGIN).min(STOP_TIMEOUT)).await?;
+            job.stop(lock.until_others().saturating_sub(KILL_MARGIN).min(STOP_TIMEOUT)).await?;
             lock.unlock().await;
             bail!("the command was stopped")
         }
         Ok(loss) = failure => {
-            stop(&mut child, lock.until_others().saturating_sub(KILL_MARGIN)).await?;
+            job.stop(lock.until_others().saturating_sub(KILL_MARGIN)).await?;
             Err(lost(loss))
         }
     }
 }
 
-fn start(lock: &Lock, run: &[OsString]) -> anyhow::Result<Child> {
-    // A process that loses its parent becomes a child of this one, so that it can be stopped.
-    set_child_subreaper(Some(getpid())).context("cannot look after what the command starts")?;
-    let mut command = guarded_command(run);
+fn start(lock: &Lock, run: &[OsString]) -> anyhow::Result<Job> {
+    let mut command = quorate_job::command(run);
     let around = std::env::var(WITHIN_VARIABLE).map(|leases| leases + ",").unwrap_or_default();
     command.env(WITHIN_VARIABLE, around + lock.lease());
     command.env("QUORATE_LOCK", lock.name()).env("QUORATE_LEASE", lock.lease());
     command.env("QUORATE_FENCE", format!("{}@{}", lock.fence().unwrap_or_default(), lock.key()));
-    command.spawn().with_context(|| format!("cannot run {}", run[0].to_string_lossy()))
-}
-
-/// All processes that descend from `of` and have not ended.
-fn descendants(of: u32) -> Vec<u32> {
-    let tasks = std::fs::read_dir(format!("/proc/{of}/task")).into_iter().flatten().flatten();
-    let children = tasks.filter_map(|task| std::fs::read_to_string(task.path().join("children")).ok());
-    let children: Vec<u32> = children.flat_map(|ids| ids.split(' ').flat_map(str::parse).collect::<Vec<_>>()).collect();
-    let has_ended = |id: &u32| {
-        let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
-        stat.rsplit(") ").next().is_none_or(|rest| rest.starts_with('Z') || rest.is_empty())
-    };
-    children.into_iter().flat_map(|id| descendants(id).into_iter().chain([id])).filter(|id| !has_ended(id)).collect()
-}
-
-/// Tells a command and all processes that it started to end, and kills those that have not ended within `grace`.
-async fn stop(child: &mut Child, grace: Duration) -> anyhow::Result<()> {
-    let signal_all = |signal| {
-        let all = descendants(std::process::id());
-        for id in all.iter().filter_map(|id| Pid::from_raw(id.cast_signed())) {
-            let _ = kill_process(id, signal); // it may have ended a moment ago
-        }
-        all.len()
-    };
-    signal_all(Signal::TERM);
-    let until = Instant::now() + grace;
-    while !descendants(std::process::id()).is_empty() && Instant::now() < until {
-        let _ = timeout(POLL_INTERVAL, child.wait()).await; // the loop checks again
-    }
-    while signal_all(Signal::KILL) > 0 {
-        sleep(POLL_INTERVAL).await; // until the kernel has removed them
-    }
-    child.wait().await?;
-    Ok(())
+    Job::start(&mut command).with_context(|| format!("cannot run {}", run[0].to_string_lossy()))
 }

@@ -29,8 +29,8 @@ pub enum VersionCommand {
     PutBase {
         /// The base.
         name: String,
-        /// Its new value; `-` reads it from standard input.
-        value: String,
+        /// Its new value; `-` or none reads it from standard input.
+        value: Option<String>,
         /// Only if this is still the newest version.
         #[arg(long = "base", value_name = "VERSION", value_parser = clap::value_parser!(u32).range(1..))]
         version: Option<u32>,
@@ -42,8 +42,8 @@ pub enum VersionCommand {
         name: String,
         /// The detail.
         detail: String,
-        /// Its value; `-` reads it from standard input.
-        value: String,
+        /// Its value; `-` or none reads it from standard input.
+        value: Option<String>,
         /// The version that you have read. If the base has a newer one, nothing is written.
         #[arg(long = "base", value_name = "VERSION", value_parser = clap::value_parser!(u32).range(1..))]
         version: Option<u32>,

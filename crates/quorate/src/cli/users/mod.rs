@@ -232,9 +232,14 @@ fn with_password(name: &str) -> anyhow::Result<(&str, String)> {
             (name, password)
         }
         None => {
-            let line = std::io::stdin().lock().take(LINE_BYTES_MAX).lines().next().transpose();
-            let line = line.context("cannot read a password from standard input")?.unwrap_or_default();
-            (name, line.trim_start_matches('\u{feff}').to_owned())
+            let mut line = Vec::new();
+            std::io::stdin().lock().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
+            if line.starts_with(b"\xff\xfe") && line.len() % 2 == 1 {
+                line.push(0); // the second half of a line break in UTF-16
+            }
+            let text = quorate_text_file::read_from(&line[..], usize::from(u16::MAX));
+            let text = text.context("cannot read a password from standard input")?;
+            (name, text.lines().next().unwrap_or_default().to_owned())
         }
     };
     ensure!(!password.is_empty(), "the password is empty: give one, or add the user with --no-password");

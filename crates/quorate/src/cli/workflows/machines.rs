@@ -33,6 +33,22 @@ pub(super) async fn validate(service: &Service, source: &Source, kind: Type) -> 
 }
 
 pub(super) async fn create(service: &Service, name: &str, source: &Source, kind: Type) -> anyhow::Result<()> {
+    put(service, name, source, kind, Same::IsLeft).await
+}
+
+pub(super) async fn update(service: &Service, name: &str, source: &Source) -> anyhow::Result<()> {
+    let old = service.describe_machine(&arn("stateMachine", name)).await?;
+    put(service, name, source, Type::of(old["type"] == "EXPRESS"), Same::IsWritten).await
+}
+
+/// What becomes of a definition that the machine has already. Writing it makes the user its author.
+#[derive(PartialEq)]
+enum Same {
+    IsLeft,
+    IsWritten,
+}
+
+async fn put(service: &Service, name: &str, source: &Source, kind: Type, same: Same) -> anyhow::Result<()> {
     let text = source.text.as_str();
     let definition = accepted(text, kind).map_err(|flaws| invalid(&source.name, &flaws))?;
     service.learn_account().await?;
@@ -67,7 +83,7 @@ pub(super) async fn create(service: &Service, name: &str, source: &Source, kind:
             let request = json!({"name": name, "definition": text, "roleArn": role_arn(), "type": kind.name()});
             service.call("CreateStateMachine", request).await.map(|_| "created")?
         }
-        Some(old) if old["definition"] == text && old["status"] == "ACTIVE" => "unchanged",
+        Some(old) if same == Same::IsLeft && old["definition"] == text && old["status"] == "ACTIVE" => "unchanged",
         Some(_) => {
             let request = json!({"stateMachineArn": machine_arn, "definition": text});
             service.call("UpdateStateMachine", request).await.map(|_| "updated")?

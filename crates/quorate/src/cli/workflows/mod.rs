@@ -23,14 +23,13 @@ mod warnings;
 pub mod worker;
 mod yaml;
 
-use std::io::Read;
 use std::path::Path;
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use quorate_states_language::definition::DEFINITION_BYTES_MAX;
 use serde_json::Value;
 
-use crate::cli::shared::{Consent, Line, Remote, Table, left};
+use crate::cli::shared::{Consent, Line, Remote, Table, left, read_file};
 pub(super) use executions::advice as parking_advice;
 use service::{Service, account};
 use source::{DefinitionFile, Substitutions};
@@ -57,6 +56,15 @@ pub enum WorkflowCommand {
         /// Make it an express workflow: at most five minutes, and no history.
         #[arg(long)]
         express: bool,
+    },
+    /// Give a state machine a new definition, and become its author.
+    #[command(after_help = "Example:
+  quorate workflow update order order.json     executions that are running keep their old definition")]
+    Update {
+        /// The name of the state machine.
+        name: String,
+        #[command(flatten)]
+        file: DefinitionFile,
     },
     /// Check a definition. Needs no cluster; with --endpoints, also warns of tasks that its settings do not allow.
     #[command(after_help = "Example:
@@ -156,9 +164,9 @@ pub enum WorkflowCommand {
     List {
         #[command(flatten)]
         search: search::Search,
-        /// Only executions with this status. `parked` lists those that wait for a person.
+        /// Only executions with this status. `parked` lists those that wait for a person, and `stuck` those that make no progress.
         #[arg(long, ignore_case = true)]
-        #[arg(value_parser = ["running", "succeeded", "failed", "timed_out", "aborted", "parked"])]
+        #[arg(value_parser = ["running", "succeeded", "failed", "timed_out", "aborted", "parked", "stuck"])]
         status: Option<String>,
         /// Print at most so many; 0 is all.
         #[arg(long, default_value_t = 100)]
@@ -247,6 +255,7 @@ pub async fn workflow(remote: &Remote, command: WorkflowCommand) -> anyhow::Resu
         WorkflowCommand::Create { name, file, express } => {
             machines::create(service, &name, &file.read()?, Type::of(express)).await
         }
+        WorkflowCommand::Update { name, file } => machines::update(service, &name, &file.read()?).await,
         WorkflowCommand::Validate { file, express } => {
             machines::validate(service, &file.read()?, Type::of(express)).await
         }
@@ -374,29 +383,9 @@ pub(super) fn unique_name() -> String {
     quorate_states_language::expression::uuid(host.random(), host.random())
 }
 
-/// Reads a file, or standard input for `-`. Editors and shells of Windows write a byte order mark, and sometimes UTF-16.
+/// Reads a file that is no longer than a definition may be.
 fn read_text(file: &Path) -> anyhow::Result<String> {
-    read_text_within(file, DEFINITION_BYTES_MAX)
-}
-
-/// The same, for a file with another limit.
-fn read_text_within(file: &Path, text_bytes_max: usize) -> anyhow::Result<String> {
-    let read = || {
-        let source: Box<dyn Read> =
-            if file == "-" { Box::new(std::io::stdin()) } else { Box::new(std::fs::File::open(file)?) };
-        let (mut bytes, bytes_max) = (Vec::new(), 2 * text_bytes_max + 2);
-        if source.take(bytes_max as u64 + 1).read_to_end(&mut bytes)? > bytes_max {
-            bail!("it has more than {text_bytes_max} bytes");
-        }
-        let units =
-            |bytes: &[u8], unit: fn([u8; 2]) -> u16| bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>();
-        Ok(match &bytes[..] {
-            [0xff, 0xfe, rest @ ..] => String::from_utf16(&units(rest, u16::from_le_bytes))?,
-            [0xfe, 0xff, rest @ ..] => String::from_utf16(&units(rest, u16::from_be_bytes))?,
-            [0xef, 0xbb, 0xbf, rest @ ..] | rest => str::from_utf8(rest)?.to_owned(),
-        })
-    };
-    read().with_context(|| format!("cannot read {}", file.display()))
+    read_file(file, DEFINITION_BYTES_MAX)
 }
 
 /// The input of an execution, from an argument.

@@ -67,13 +67,14 @@ pub(super) async fn list(
 ) -> anyhow::Result<()> {
     let status = status.map(|status| status.to_uppercase());
     let wants_parked = status.as_deref() == Some("PARKED");
+    let wants_stuck = status.as_deref() == Some("STUCK");
     let mut request = search.request();
     anyhow::ensure!(
-        !wants_parked || request["mapRunArn"].is_null(),
-        "--status parked takes a state machine, not a map run"
+        !(wants_parked || wants_stuck) || request["mapRunArn"].is_null(),
+        "--status parked and --status stuck take a state machine, not a map run"
     );
     // A node of the previous release would ignore what it does not know, so it gets a call that it refuses.
-    let operation = match (search.is_narrowed(), wants_parked, &search.machine) {
+    let operation = match (search.is_narrowed() || wants_stuck, wants_parked, &search.machine) {
         (false, true, _) => "Quorate.ListParkedExecutions",
         (false, false, Some(_)) => "ListExecutions",
         _ => "Quorate.FindExecutions",
@@ -84,6 +85,11 @@ pub(super) async fn list(
     let answer = service.list(operation, request, "executions", limit).await?;
     if wants_parked {
         return print_parked(service, &answer);
+    }
+    if wants_stuck {
+        let row =
+            |one: &Value| vec![short(&one["executionArn"]), date(&one["startDate"]), word(&one["stuck"]["reason"])];
+        return service.print(&answer, table(&["execution", "started", "stuck because"], &answer["executions"], row));
     }
     let row = |one: &Value| {
         let status = if is_parked(one) { &one["compensation"]["status"] } else { &one["status"] };

@@ -12,7 +12,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::service::note;
-use super::{read_text, read_text_within, yaml};
+use super::{read_file, read_text, yaml};
 
 /// CloudFormation's own parameters that have the same value nearly everywhere, or the one that these commands use.
 const PSEUDO_PARAMETERS: [(&str, &str); 3] =
@@ -107,7 +107,7 @@ pub(crate) fn definition_as_json(text: &str) -> anyhow::Result<String> {
 
 /// Reads a file of JSON or YAML that is not a definition.
 pub(super) fn read_data(file: &Path, bytes_max: usize) -> anyhow::Result<Value> {
-    let text = read_text_within(file, bytes_max)?;
+    let text = read_file(file, bytes_max)?;
     let is_json = file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json"));
     let data = if is_json { serde_json::from_str(&text).map_err(Into::into) } else { data_in(&text) };
     data.with_context(|| format!("cannot use {}", file.display()))

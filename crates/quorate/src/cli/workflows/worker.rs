@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::service::Service;
 use super::{arn, word};
-use crate::cli::shared::{Output, Remote, aside, guarded_command, mention};
+use crate::cli::shared::{Output, Remote, aside, mention};
 
 /// Runs a command for each task of an activity.
 #[derive(clap::Args, Debug)]
@@ -64,7 +64,7 @@ pub async fn worker(remote: &Remote, args: WorkerArgs) -> anyhow::Result<()> {
         concurrency: args.concurrency,
         count: args.count,
         heartbeat: args.heartbeat,
-        command: Box::new(move || guarded_command(&args.run)),
+        command: Box::new(move || quorate_job::command(&args.run)),
         report: Arc::new(move |report| print(output, report)),
     };
     quorate_worker::run(&service, settings).await

@@ -43,7 +43,7 @@ pub struct ImportArgs {
     #[command(flatten)]
     bump: Bump,
     /// How to print.
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(long, short, short_alias = 'w', alias = "write-out", value_enum, default_value_t)]
     output: Output,
     #[command(flatten)]
     credentials: CredentialArgs,

@@ -10,17 +10,18 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail};
-use quorate_node::config::WorkflowsConfig;
+use quorate_node::config::{CONFIG_BYTES_MAX, WorkflowsConfig};
 use quorate_workflow_host::{Workflows, read_mock_file};
 use toml::{Table, Value};
 
 use super::databases;
-use crate::cli::shared::aside;
+use crate::cli::shared::{aside, read_file};
 
 /// What HTTP tasks may call unless `http_allowed` is given.
 const LOOPBACK: [&str; 2] = ["http://127.0.0.1:*", "http://localhost:*"];
 /// The settings that `--set` takes as TOML. All others are texts, also those that look like numbers.
-const NOT_TEXTS: [&str; 5] = ["retention_ms", "shards", "http_allowed", "origins", "roles"];
+const NOT_TEXTS: [&str; 7] =
+    ["retention_ms", "stuck_after_ms", "stop_grace_ms", "shards", "http_allowed", "origins", "roles"];
 
 /// The flags that change `[workflows]`.
 #[derive(clap::Args, Debug)]
@@ -162,7 +163,7 @@ fn site(url: &str) -> String {
 
 /// The table in the node's file that was changed last, and that file. `dev` writes the same table into all, so that is the edited one.
 fn kept(node_files: &[PathBuf]) -> anyhow::Result<(Table, Option<&PathBuf>)> {
-    let has_table = |file: &&PathBuf| fs::read_to_string(file).is_ok_and(|text| text.contains("[workflows"));
+    let has_table = |file: &&PathBuf| read_file(file, CONFIG_BYTES_MAX).is_ok_and(|text| text.contains("[workflows"));
     let changed_at = |file: &&PathBuf| fs::metadata(file).and_then(|metadata| metadata.modified()).ok();
     let newest = node_files.iter().filter(has_table).max_by_key(changed_at);
     let table = newest.map(|file| read(file)).transpose()?;
@@ -171,7 +172,7 @@ fn kept(node_files: &[PathBuf]) -> anyhow::Result<(Table, Option<&PathBuf>)> {
 
 /// The table `[workflows]` of a file. An error does not quote the file, which may hold secrets.
 fn read(file: &Path) -> anyhow::Result<Table> {
-    let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let text = read_file(file, CONFIG_BYTES_MAX)?;
     let mut whole: Table = toml::from_str(&text).map_err(|error| {
         let before = text.get(..error.span().map_or(0, |span| span.start)).unwrap_or_default();
         anyhow!("{} is not valid: line {}: {}", file.display(), 1 + before.matches('\n').count(), error.message())

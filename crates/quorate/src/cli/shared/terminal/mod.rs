@@ -128,6 +128,7 @@ pub(crate) use mention;
 pub enum Output {
     /// For people.
     #[default]
+    #[value(alias = "simple")]
     Text,
     /// For programs: one JSON value, or one a line for streams. Answers look as in etcd's JSON gateway: keys and values are base64, and
     /// what is zero or empty is left out.
