@@ -91,6 +91,12 @@ def test_a_quota_holds_for_the_tasks_and_the_executions_of_its_user(users):
     assert ended["status"] == "FAILED" and "quota" in ended["cause"] and users.ask("GET /v1/kv/shop/task").startswith("404")
 
 
+def test_a_command_follows_an_execution_within_the_rate_of_its_user(users):
+    users.do("PUT /v1/workflows/w", {"definition": {"StartAt": "S", "States": {"S": {"Type": "Wait", "Seconds": 1, "End": True}}}}, OWNER)
+    users.do(f"PUT /v1/settings/requests_per_second?user={OWNER}", {"value": "1"})
+    assert users.cluster.quorate("--user", f"{OWNER}:secret-of-{OWNER}", "workflow", "start", "w", "7", "--follow").endswith("7")
+
+
 def test_only_who_may_answer_a_task_sees_its_token(users):
     put = {"Then": [{"Put": {"Key": "shop/token", "Value.$": "$$.Task.Token"}}, {"Put": {"Key": "shop/link", "Value.$": "States.Format('?t={}', $$.Task.Token)"}}]}
     run(users, "pay", {**TXN, "Resource": TXN["Resource"] + ".waitForTaskToken", "Parameters": put})

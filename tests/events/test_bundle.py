@@ -97,7 +97,8 @@ def park_a_compensation(node):
     node.insist("workflow", "start", "saga", json.dumps({"card": CANARIES["input"]}), "--name", "first")
     for activity, script in (("do", f"echo {CANARIES['output']}"), ("undo", f"echo {CANARIES['cause']} >&2; exit 1")):
         run(node.binary, "worker", activity, "--count=1", f"--endpoints={node.address}", *node.credentials, "--", "sh", "-c", script)
-    node.says(CANARIES["cause"])
+    node.says("is parked")
+    assert CANARIES["cause"] not in node.said()
 
 
 def reload_a_wrong_file(node):

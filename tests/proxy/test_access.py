@@ -343,7 +343,7 @@ def test_guards_work_in_a_cluster_which_keeps_the_judge(binary, folder):
 def test_a_new_password_whose_file_is_missing_lets_nobody_pass_until_the_file_comes(operator, folder):
     port, as_ann = operator.web(Origin()), {"Authorization": "Basic YW5uOnNlY3JldA=="}
     operator.proxy().wait_for_port(port)
-    operator.do(f"service update web --set rules.basic_auth.file={folder}/users")
+    operator.refuses(f"service update web --set rules.basic_auth.file={folder}/users", "refuses it")
     until("the service is closed", lambda: fetch(port).status == fetch(port, headers=as_ann).status == 401)
     assert f"cannot read {folder}/users" in operator.do("service show web")
     (folder / "users").write_text("ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=\n")

@@ -74,7 +74,7 @@ def test_only_the_leader_gets_requests_and_only_the_proxy_writes_the_fence(opera
 
     # A service that cannot take changes still changes its leader.
     with Origin("squatter") as squatter:
-        operator.do(f"service update web --listen {squatter.address}")
+        operator.refuses(f"service update web --listen {squatter.address}", "refuses it")
         until("the problem", lambda: operator.show()["proxies"][0]["problems"])
         first.resign()
         until("the handover", lambda: names(port) == {"a": 8})

@@ -55,7 +55,7 @@ def test_events_say_why_a_service_has_lost_its_targets_and_when_it_has_one_again
         health.status = 200
         told(operator, "target.back", "passed")
         with Origin("squatter") as squatter:
-            operator.do(f"service update web --listen {squatter.address}")
+            operator.refuses(f"service update web --listen {squatter.address}", "refuses it")
             told(operator, "service.refused", "cannot listen")
         told(operator, "service.accepted", "is gone")
     kinds = [event["kind"] for event in events(operator)]

@@ -28,6 +28,9 @@ PATHS = ("/", "/admin", "/open")
         ({"routes": [{"path": "/open"}, {}]}, {"routes": [{"path": "/open"}, {"rules": OUTSIDE}]}, [403, 403, 200]),
         ({"routes": [{"path": "/"}]}, {"routes": [{"path": "/admin", "rules": LOCKED}, {"path": "/"}]}, [200, 403, 200]),
         ({"rules": OUTSIDE, "routes": [{"path": "/open", "rules": {"skip": ["allow"]}}]}, {"rules": OUTSIDE}, [403, 403, 403]),
+        ({}, {"routes": [{"path": "/admin", "to": "inner"}]}, [200, 403, 200]),
+        ({"routes": [{"path": "/admin"}]}, {"routes": [{"path": "/admin", "to": "inner"}]}, [200, 403, 200]),
+        ({}, {"routes": [{"path": "/admin", "rules": {"answer": {"status": 404}}}]}, [200, 403, 200]),
         ({}, {"tls": {"certificates": [{"cert": "/absent/cert", "key": "/absent/key"}], "client_ca": "/absent/ca"}}, [403, 403, 403]),
     ],
     ids=json.dumps,
@@ -40,6 +43,7 @@ def test_a_refused_change_fails_its_command_and_its_guards_hold(operator, folder
         return operator.attempt(f"service {verb} web --file", file)
 
     operator.proxy()
+    operator.do('service create inner --set rules.allow=["10.0.0.0/8"]')
     assert change("create", before).returncode == 0
     operator.do("target add web", origin.address)
     at_first = [fetch(port, path).status for path in PATHS]
@@ -50,12 +54,19 @@ def test_a_refused_change_fails_its_command_and_its_guards_hold(operator, folder
     assert [fetch(port, path).status for path in PATHS] == at_first
 
 
+def test_a_refused_change_raises_no_rate(operator):
+    operator.proxy()
+    port = operator.web(Origin(), flags="--set rules.rate_limit.rate=1/m")
+    operator.refuses("service update web --set rules.rate_limit.rate=1000/s --set rules.error_pages.403.file=/absent/403.html", "refuses it")
+    assert [fetch(port).status for _ in range(3)][1:] == [429, 429]
+
+
 def test_a_command_names_the_proxy_that_does_not_confirm_its_change(operator):
     proxy = operator.proxy()
     name = json.loads(operator.do("proxy list --output json"))["proxies"][0]["name"]
     with proxy.paused():
-        done = operator.attempt(f"service create web --listen 127.0.0.1:{free_port()}")
-    assert f"the proxy {name} has not confirmed" in done.stderr
+        done = operator.attempt(f"service create web --listen 127.0.0.1:{free_port()} -o json")
+    assert f"the proxy {name} has not confirmed" in done.stderr and json.loads(done.stdout)["unconfirmed"] == [name]
 
 
 def test_a_target_that_a_proxy_refuses_fails_only_its_own_command(operator):

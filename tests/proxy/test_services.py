@@ -109,7 +109,7 @@ def test_a_proxy_follows_each_command(operator):
         operator.do(f"target remove web {b.address}")
         until("the removal", lambda: names(port) == {"a": 8})
         with Origin("squatter") as squatter:
-            operator.do(f"service update web --listen {squatter.address}")
+            operator.refuses(f"service update web --listen {squatter.address}", "refuses it")
             until("the problem", lambda: "cannot listen" in str(operator.show()["proxies"][0]["problems"]))
             assert names(port) == {"a": 8}
         until("the port that became free", lambda: not is_listening(port))

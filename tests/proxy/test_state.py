@@ -53,7 +53,7 @@ def test_a_service_whose_change_is_refused_outlasts_a_restart(operator, folder, 
     port, page = operator.web(Origin("a")), folder / "503.html"
     first = operator.proxy()
     assert names(port) == {"a": 8}
-    operator.do(f"service update web --set rules.error_pages.503.file={page} --set rules.response_headers.X-Version=new")
+    operator.refuses(f"service update web --set rules.error_pages.503.file={page} --set rules.response_headers.X-Version=new", "refuses it")
     stored(Path(os.environ["XDG_STATE_HOME"]) / "quorate/proxy", "refused_revision")
     first.kill()
     if not is_cluster_up:
@@ -71,7 +71,7 @@ def test_a_restart_keeps_the_last_users_while_a_mistyped_file_of_users_is_refuse
     port = operator.web(Origin("a"), flags=f"--set rules.basic_auth.file={folder}/users")
     first = operator.proxy()
     first.wait_for_port(port)
-    operator.do(f"service update web --set rules.basic_auth.file={folder}/mistyped")
+    operator.refuses(f"service update web --set rules.basic_auth.file={folder}/mistyped", "refuses it")
     stored(Path(os.environ["XDG_STATE_HOME"]) / "quorate/proxy", "refused_revision")
     first.kill()
     start(operator).says("mistyped")

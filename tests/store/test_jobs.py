@@ -14,13 +14,17 @@ TASK = {"Type": "Task", "Resource": "arn:aws:states:us-east-1:000000000000:activ
 COMMANDS = {"lock": ["lock", "job"], "worker": ["worker", "pack"], "register": ["target", "register", "web", "127.0.0.1:9"]}
 
 
-def started(node, folder, command, script=SCRIPT):
-    node.quorate("service", "create", "web")
+def start_task(node):
     node.do("PUT /v1/activities/pack")
     node.do("PUT /v1/workflows/pack", {"definition": json.dumps({"StartAt": "S", "States": {"S": TASK}})})
     node.quorate("workflow", "start", "pack")
-    words = [node.binary, "--endpoints", node.address, *COMMANDS[command], "--", "sh", "-c", script]
-    owner = Process(folder / "owner.log").spawn(*words, cwd=folder, start_new_session=True)
+
+
+def started(node, folder, command):
+    node.quorate("service", "create", "web")
+    start_task(node)
+    words = [node.binary, "--endpoints", node.address, *COMMANDS[command], "--", "sh", "-c", SCRIPT]
+    owner = Process(folder / "owner.log").spawn(*words, cwd=folder)
     return owner, [until(name, lambda name=name: int((folder / name).read_text()), despite=(OSError, ValueError)) for name in ("child", "orphan")]
 
 
@@ -42,6 +46,14 @@ def test_a_kill_leaves_no_descendant(node, folder, command, victim):
     children = [int(pid) for file in Path(f"/proc/{owner.pid}/task").glob("*/children") for pid in file.read_text().split()]
     os.kill({"owner": owner.pid, "its group": -owner.pid, "keeper": children[0]}[victim], signal.SIGKILL)
     until("all have ended", lambda: not living(pids), 5)
+
+
+def test_a_command_that_dies_takes_no_other_child_of_the_worker_with_it(node, folder):
+    start_task(node)
+    script = f"sleep 600 >&- 2>&- & echo $! > sidecar; exec {node.binary} --endpoints {node.address} worker pack --count 1 -- sh -c 'kill -9 $$'"
+    with Process(folder / "worker.log").spawn("sh", "-c", script, cwd=folder) as worker:
+        worker.says("Quorate.Worker.Killed")
+        assert "sleeping" in Path(f"/proc/{int((folder / 'sidecar').read_text())}/status").read_text()
 
 
 def test_what_a_job_leaves_behind_ends_before_the_lock_is_free(node, folder):

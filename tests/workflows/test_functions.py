@@ -100,10 +100,11 @@ def test_a_payload_becomes_the_event(api, server):
 
 def test_the_options_of_an_invocation_are_sent_and_its_metadata_comes_back(api, server):
     server.answers += [(200, {"X-Amz-Executed-Version": "7", "X-Amz-Log-Result": "bG9n", "x-amzn-RequestId": "r1"}, b"no JSON"), (202, {}, b"")]
-    result = outcome(api, invoke(Qualifier="live", ClientContext="e30=", LogType="Tail"))
+    result = outcome(api, invoke(Qualifier="live", ClientContext=b64('{"custom": {"shop": "a"}}'), LogType="Tail"))
     path, headers, _ = server.seen[0]
     assert path.endswith("/f/invocations?Qualifier=live") and "Authorization" not in headers
-    assert (headers["X-Amz-Client-Context"], headers["X-Amz-Log-Type"]) == ("e30=", "Tail")
+    context = {"custom": {"shop": "a", "operationId": headers["Idempotency-Key"]}}
+    assert (json.loads(base64.b64decode(headers["X-Amz-Client-Context"])), headers["X-Amz-Log-Type"]) == (context, "Tail")
     assert result.pop("SdkHttpMetadata")["HttpHeaders"]["X-Amz-Executed-Version"] == "7"
     assert result == {"ExecutedVersion": "7", "LogResult": "bG9n", "Payload": "no JSON", "SdkResponseMetadata": {"RequestId": "r1"}, "StatusCode": 200}
     result = outcome(api, invoke(InvocationType="Event"))

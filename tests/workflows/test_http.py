@@ -86,7 +86,7 @@ def test_each_part_of_a_batch_has_its_own_result_and_a_request_waits_for_the_end
     for request, body, why in (
         ("POST /v1/executions/stop", {"executions": ["nap:a", 7]}, "each entry"),
         ("POST /v1/executions/stop", {"executions": ["nap:a"] * 101}, "at most 100"),
-        ("POST /v1/executions/start", {"machine": "nap", "input": [0] * 200_000, "executions": [{}] * 100}, "beside `executions`"),
+        ("POST /v1/executions/start", {"machine": "nap", "input": ["0123456789"] * 30_000, "executions": [{}] * 100}, "beside `executions`"),
         ("POST /v1/executions/stop", {"cause": [0], "executions": ["nap:a"]}, "beside `executions`"),
         ("POST /v1/executions/nap:a/stop", {"reason": "x"}, "no member `reason`"),
         ("GET /v1/executions?since=yesterday", None, "`since` is a time"),

@@ -54,7 +54,7 @@ def starts(api, execution):
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_a_planned_restart_runs_no_function_twice(binary, folder, callee, nodes):
     cluster, api, begun = calling(binary, folder, callee, nodes, executions=12)
-    node = cluster[cluster[0].do("GET /v1/workflow-shards").json()["shards"][0]["head"] - 1]
+    node = cluster[cluster[0].do("GET /v1/workflow-shards").json()["shards"][0]["nodes"][0] - 1]
     node.signal(signal.SIGTERM)
     if nodes > 1:
         quick = api.create("quick", sequence({"Type": "Wait", "Seconds": 1}))

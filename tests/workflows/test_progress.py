@@ -77,6 +77,13 @@ def test_an_undo_is_offered_again_when_its_heartbeats_end(api, where):
     assert api.ended(execution)["compensation"]["status"] == "COMPLETED"
 
 
+def test_an_undo_without_heartbeats_whose_worker_has_died_is_listed(api, cluster):
+    execution = api.begin(api.create("g", sequence(task("g-pay", Compensate=undo("g-refund")), {"Type": "Fail"}), "g-pay", "g-refund"), "first")
+    succeed(api, "g-pay")
+    take(api, "g-refund")
+    until("it is stuck", lambda: "no heartbeats" in str(listed(cluster, "stuck", execution)), 30)
+
+
 def test_what_makes_no_progress_is_listed_until_it_does(api, cluster):
     asleep = api.begin(api.create("nap", sequence({"Type": "Wait", "Seconds": 600})), "first")
     execution = api.begin(api.create("d", sequence(task("d-pack")), "d-pack"), "first")

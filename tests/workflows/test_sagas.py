@@ -131,7 +131,7 @@ def test_a_parked_compensation_shows_in_lists_events_the_metric_and_the_log_unti
     page = api.call("Quorate.ListParkedExecutions", maxResults=1)
     rest = api.call("Quorate.ListParkedExecutions", nextToken=page["nextToken"])
     assert sorted(item["executionArn"] for item in page["executions"] + rest["executions"]) == sorted([first, second])
-    until("the log says why, and what to do", lambda: f"redrive {first}" in cluster[0].log.read_text())
+    until("the log names it", lambda: f"{first} is parked" in cluster[0].log.read_text())
     events = told(cluster, "compensation.parked", first)
     assert events[0]["severity"] == "error" and "Broken" not in json.dumps(events), "an event quotes no worker"
 

@@ -175,7 +175,7 @@ def test_a_worker_waits_for_activities_that_do_not_exist_yet(api, client, caplog
     for name in names:
         worker.activity(name)(lambda *_: "done")
     with running(worker):
-        until("it warns", lambda: names[-1] in caplog.text)
+        until("it warns", lambda: names[0] in caplog.text)
         execution = api.begin(api.create(f"late-{count}", sequence(task(names[-1])), names[-1]), "first")
         assert api.ended(execution)["output"] == '"done"'
 

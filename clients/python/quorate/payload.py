@@ -17,11 +17,12 @@ import enum
 import json
 import uuid
 from decimal import Decimal
-from typing import Any
+from typing import Any, final
 
 _scalar = json.JSONEncoder(ensure_ascii=False, allow_nan=False).encode
 
 
+@final
 class LongFloat(float):
     """A number with more digits than a float has. It is written as it came, and `Decimal(str(number))` has all its digits.
 

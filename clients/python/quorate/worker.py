@@ -274,7 +274,7 @@ class Worker:
     def _tell_missing(self, activities: list[str]) -> None:
         if activities and not self._is_absence_told:
             self._is_absence_told = True
-            log.warning("waiting for activities that do not exist yet: %s", ", ".join(activities))
+            log.warning("waiting for activities that do not exist yet (%d): %.500s", len(activities), ", ".join(activities))
 
     def _on_receipt(self, it: _Open, is_result: bool, receipt: str) -> None:
         now = time.monotonic()

@@ -63,7 +63,7 @@ async fn answer(services: &Services, workflows: &Workflows, request: Request<Inc
     let body = read_body(Body::new(body), REQUEST_BYTES_MAX).await;
     let body = body.map_err(|refused| Exception::new(refused.0.as_u16(), "ValidationException", refused.1))?;
     let too_many =
-        |error| Exception::new(400, "ValidationException", format!("the request is not understood: {error}"));
+        |error| Exception::new(400, "SerializationException", format!("the request is not understood: {error}"));
     Allowance::USUAL.check_json(&body).map_err(too_many)?;
     let text = |name| head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let (frontend, authorization) = (services.frontend(), text(AUTHORIZATION.as_str()));

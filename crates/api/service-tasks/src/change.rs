@@ -10,6 +10,7 @@
 //! Rejected: the fence of a lock. It does not order the steps of one holder, and a compensation runs without the lock.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use quorate_kv::{LeaseId, Op, Range, Txn};
 use quorate_meter::Sample;
@@ -21,12 +22,13 @@ use quorate_workflow_host::{CallFailure, ServiceTask};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tokio::task::spawn_blocking;
+use tokio::time::sleep;
 
 use crate::proxies::{sample, works};
 use crate::{Groups, divide_alike, failure, groups_in, invalid_parameter, other_groups};
 
-/// How often a change starts again because another one came between its read and its write.
-const ATTEMPTS_MAX: usize = 16;
+/// The longest pause after another change has come between the read and the write.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// The most entries of `Targets`.
 const TARGETS_MAX: usize = 100;
 
@@ -47,14 +49,16 @@ struct Parameters {
 pub(crate) async fn run(task: &ServiceTask<'_>) -> Result<Value, CallFailure> {
     let parameters: Parameters = task.parameters()?;
     parameters.check().map_err(invalid_parameter)?;
-    for attempt in 0..ATTEMPTS_MAX {
+    let mut pause = Duration::ZERO;
+    loop {
         // The conditions of an earlier attempt may have failed because of its own write.
-        let doubted = |failure: CallFailure| CallFailure { is_unknown: failure.is_unknown || attempt > 0, ..failure };
+        let doubted = |it: CallFailure| CallFailure { is_unknown: it.is_unknown || !pause.is_zero(), ..it };
         if let Some(result) = try_once(task, &parameters).await.map_err(doubted)? {
             return Ok(result);
         }
+        sleep(pause).await;
+        pause = (pause * 2).clamp(Duration::from_millis(1), PAUSE_MAX);
     }
-    Err(CallFailure::unknown("Quorate.Unavailable", "others change the service all the time"))
 }
 
 async fn try_once(task: &ServiceTask<'_>, parameters: &Parameters) -> Result<Option<Value>, CallFailure> {

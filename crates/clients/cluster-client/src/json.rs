@@ -233,7 +233,7 @@ fn judge_step_functions(answer: &Response<Bytes>) -> AwsAnswer {
     }
     let message = body["message"].as_str().map_or_else(|| error_in(answer.body()), String::from);
     let exception = match (status.as_u16(), body["__type"].as_str().or(body["exception"].as_str())) {
-        (503, _) => return AwsAnswer::Missed(Miss::Declined, message),
+        (503, _) | (_, Some("ThrottlingException")) => return AwsAnswer::Missed(Miss::Declined, message),
         (500..600, _) => return AwsAnswer::Missed(Miss::Unknown, message),
         (_, Some(name)) => name.rsplit('#').next().unwrap_or(name).to_owned(),
         (400 | 401 | 403 | 413, None) => status.to_string(),

@@ -19,7 +19,7 @@ use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, set_child_subreaper, waitpid};
@@ -38,6 +38,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The keepers that this process has started and not waited for. Any other child is an orphan of a keeper that was killed.
 static KEEPERS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
+/// Except those that it had before its first job, as after `sidecar & exec quorate worker`.
+static INHERITED: LazyLock<Vec<Pid>> = LazyLock::new(|| tree::children(getpid()));
 
 /// The command that runs `words` under a keeper. This program must call [`keep`] for `keeper OWNER -- WORDS`, and [`run_tied`] for
 /// `guarded -- WORDS`.
@@ -55,11 +57,12 @@ pub struct Job {
 }
 
 impl Job {
-    /// Starts what [`command`] has made. The thread that calls this must last as long as the job, and the process have no other children.
+    /// Starts what [`command`] has made. The thread that calls this must last as long as the job, and the process start no other children.
     ///
     /// # Errors
     /// When the keeper cannot be started.
     pub fn start(command: &mut Command) -> io::Result<Self> {
+        LazyLock::force(&INHERITED);
         set_child_subreaper(Some(getpid()))?;
         let mut keepers = keepers();
         let keeper = command.spawn()?;
@@ -116,7 +119,8 @@ impl Drop for Job {
 /// Returns whether there were any.
 fn kill_orphans() -> bool {
     let keepers = keepers();
-    let orphans: Vec<_> = tree::children(getpid()).into_iter().filter(|id| !keepers.contains(id)).collect();
+    let orphans: Vec<_> =
+        tree::children(getpid()).into_iter().filter(|id| !keepers.contains(id) && !INHERITED.contains(id)).collect();
     for orphan in &orphans {
         tree::signal_below(*orphan, Signal::KILL);
         let _ = kill_process(*orphan, Signal::KILL); // the next round sees what is left

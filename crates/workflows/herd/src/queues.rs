@@ -95,11 +95,16 @@ impl Waiter {
 
     /// The operations of other executions that are before this one, the nearest first.
     pub async fn predecessors(&self, shard: &Shard, resource: Id) -> Result<Vec<(Bytes, Self)>, Error> {
-        let before = layout::after(&layout::place(resource, self.place, self.id()), &layout::queue(resource));
-        let found = shard.first(before, KEYS_MAX).await?;
-        let mut all: Vec<(Bytes, Self)> = found.iter().map(read).collect::<Result<_, _>>()?;
-        all.retain(|(_, other)| other.owner != self.owner);
-        Ok(all)
+        let mut last = layout::place(resource, self.place, self.id());
+        loop {
+            let found = shard.first(layout::after(&last, &layout::queue(resource)), KEYS_MAX).await?;
+            let mut all: Vec<(Bytes, Self)> = found.iter().map(read).collect::<Result<_, _>>()?;
+            all.retain(|(_, other)| other.owner != self.owner);
+            match found.last() {
+                Some(own) if all.is_empty() => last = own.key.clone(),
+                _ => return Ok(all),
+            }
+        }
     }
 
     fn id(&self) -> Id {

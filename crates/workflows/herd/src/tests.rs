@@ -301,7 +301,7 @@ async fn a_call_that_two_heads_make_is_in_doubt_if_one_is_turned_away() {
         let (news, heard) = tokio::sync::watch::channel(quorate_kv::Revision(0));
         tokio::spawn(async move {
             let _news = news;
-            let tenure = terms::Tenure::begin(terms::Term(term), herd.first_shard().await.expect("it is open"));
+            let tenure = terms::Tenure::begin(terms::Term(term + 1), herd.first_shard().await.expect("it is open"));
             herd.run_execution(layout::Id::of(arn("both")), heard, tenure, false).await
         });
     }
@@ -365,11 +365,11 @@ async fn a_record_gets_a_version_once_all_nodes_know_it_and_a_later_version_is_r
     let mut record = json_of(&kv);
     assert_eq!(record["version"], 2);
 
-    record["version"] = json!(4);
+    record["version"] = json!(5);
     for execution in [record["execution"].clone(), json!("of another form")] {
         record["execution"] = execution;
         kv.value = record.to_string().into();
-        assert!(matches!(Record::of(&kv), Err(Error::Unavailable(why)) if why.contains("stored in version 4")));
+        assert!(matches!(Record::of(&kv), Err(Error::Unavailable(why)) if why.contains("stored in version 5")));
     }
 }
 

@@ -3,38 +3,40 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::Herd;
 use crate::activities::PREFIX_DIGITS;
 use crate::layout::Id;
+use crate::{Error, Herd};
 
 /// With fewer digits of a token, too much of its proof is missing to guess the rest.
 pub const TOKEN_DIGITS_MIN: usize = Id::DIGITS + Id::DIGITS / 2;
+const IDS_AT_ONCE: usize = 256;
 
 /// The secret part of a token in a text.
 #[derive(Clone, Debug)]
 pub struct FoundToken {
     /// Where it is.
     pub proof: Range<usize>,
-    /// The state machine whose task it answers; `None` if this node cannot tell now.
+    /// The state machine whose task it answers; `None` if the execution is gone.
     pub machine_arn: Option<String>,
 }
 
 impl Herd {
     /// The tokens in each of these texts.
-    pub async fn find_tokens(&self, texts: &[&[u8]]) -> Vec<Vec<FoundToken>> {
+    ///
+    /// # Errors
+    /// When a text may have one, and this node does not know all unfinished executions.
+    pub async fn find_tokens(&self, texts: &[&[u8]]) -> Result<Vec<Vec<FoundToken>>, Error> {
         let runs: Vec<Vec<Range<usize>>> = texts.iter().map(|text| hexadecimal_runs(text)).collect();
-        let is_current = runs.iter().all(Vec::is_empty) || self.catch_up().await.is_ok();
+        if runs.iter().any(|runs| !runs.is_empty()) {
+            self.catch_up().await?;
+        }
         let (mut machines, mut all) = (BTreeMap::new(), Vec::new());
         for (text, runs) in texts.iter().zip(runs) {
             let mut found = Vec::new();
             for run in runs {
-                if !is_current {
-                    found.push(FoundToken { proof: run, machine_arn: None });
-                    continue;
-                }
-                for (at, id) in self.0.board.unfinished_among(ids_in(text, &run)) {
+                for (at, id) in self.unfinished_in(text, &run).await {
                     if !machines.contains_key(&id) {
-                        let record = self.load_briefly(id).await.ok().flatten();
+                        let record = self.load_briefly(id).await?;
                         machines.insert(id, record.map(|it| it.execution.describe_briefly().start.machine_arn));
                     }
                     let proof = at + Id::DIGITS..run.end.min(at + PREFIX_DIGITS);
@@ -43,7 +45,21 @@ impl Herd {
             }
             all.push(found);
         }
-        all
+        Ok(all)
+    }
+
+    /// A long run is looked up in turns, so that steps go on meanwhile.
+    async fn unfinished_in(&self, text: &[u8], run: &Range<usize>) -> Vec<(usize, Id)> {
+        let (mut ids, mut found) = (ids_in(text, run), Vec::new());
+        loop {
+            let turn: Vec<_> = ids.by_ref().take(IDS_AT_ONCE).collect();
+            let is_last = turn.len() < IDS_AT_ONCE;
+            found.extend(self.0.board.unfinished_among(turn.into_iter()));
+            if is_last {
+                return found;
+            }
+            tokio::task::yield_now().await;
+        }
     }
 }
 

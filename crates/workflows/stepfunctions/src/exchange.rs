@@ -19,10 +19,16 @@ pub(crate) const ACTIVITIES_MAX: usize = 4_096;
 pub(crate) const TASKS_MAX: i64 = 64;
 pub(crate) const WAIT_MILLIS_MAX: i64 = 60_000;
 const READS_AT_ONCE: usize = 64;
+/// What the read of one activity counts for a rate.
+const READ_BYTES: usize = 256;
 
 impl Api {
     pub(crate) async fn exchange_tasks(&self, request: Request, caller: &dyn Caller) -> Answer {
         let activities: Vec<_> = request.list("activities").iter().filter_map(Value::as_str).collect();
+        // A worker is never refused for a rate. But a poll of many activities is much work, and may be delayed.
+        if activities.len() > READS_AT_ONCE && request.list("reports").is_empty() {
+            caller.pace(activities.len() * READ_BYTES).await;
+        }
         for arn in &activities {
             let name = Arn::parse(arn, &[ACTIVITY])?.name;
             caller.check(Need::Activity(Right::Run, Some(name))).await?;

@@ -96,6 +96,11 @@ pub trait Caller: Send + Sync {
         Box::pin(async move { self.check(need).await.is_ok() })
     }
 
+    /// Counts so many bytes for the sender's rate, and waits until it allows them.
+    fn pace(&self, _bytes: usize) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
     /// What speaks against running this definition here, with the sender's rights.
     fn review<'a>(&'a self, _definition: &'a Definition) -> BoxFuture<'a, Review> {
         Box::pin(async { Review::default() })
@@ -186,7 +191,7 @@ impl Api {
             // The future of all other handlers is large, and starting an execution should not have to move it.
             _ if only_sees => {
                 let answer = Box::pin(self.handle(operation, request, caller)).await?;
-                Ok(Box::pin(self.redact(answer, caller)).await)
+                Box::pin(self.redact(answer, caller)).await
             }
             _ => Box::pin(self.handle(operation, request, caller)).await,
         }

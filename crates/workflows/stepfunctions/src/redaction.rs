@@ -10,21 +10,21 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD_NO_PAD;
 use quorate_herd::{FoundToken, TOKEN_DIGITS_MIN};
 
-use crate::{Api, Caller, Need, Right};
+use crate::{Answer, Api, Caller, Need, Right};
 
 /// Takes the place of each hidden character. It is no hexadecimal digit, and base64 stays base64.
 const MASK: u8 = b'x';
 
 impl Api {
     /// The answer without the tokens that the caller may not use.
-    pub(crate) async fn redact(&self, answer: String, caller: &dyn Caller) -> String {
+    pub(crate) async fn redact(&self, answer: String, caller: &dyn Caller) -> Answer {
         if caller.may(Need::Machine(Right::Run, None)).await {
-            return answer;
+            return Ok(answer);
         }
         let mut text = answer.into_bytes();
         let encoded = decoded_runs(&text);
         let texts: Vec<_> = std::iter::once(&text).chain(encoded.iter().map(|(_, it)| it)).map(Vec::as_slice).collect();
-        let found = self.herd.find_tokens(&texts).await;
+        let found = self.herd.find_tokens(&texts).await?;
         let mut verdicts = BTreeMap::new();
         let starts = std::iter::once(None).chain(encoded.iter().map(|(start, _)| Some(*start)));
         for (start, tokens) in starts.zip(found) {
@@ -37,7 +37,7 @@ impl Api {
                 }
             }
         }
-        String::from_utf8(text).expect("only ASCII is replaced")
+        Ok(String::from_utf8(text).expect("only ASCII is replaced"))
     }
 }
 

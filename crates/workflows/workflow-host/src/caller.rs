@@ -92,6 +92,16 @@ impl quorate_stepfunctions::Caller for Sender<'_> {
         Box::pin(self.tasks.frontend.gate.allows(&self.call.caller, action(need)))
     }
 
+    fn pace(&self, bytes: usize) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            while let Err(Error::OverRate { wait_ms, .. }) =
+                self.tasks.frontend.gate.enter(self.call.caller.clone(), bytes)
+            {
+                tokio::time::sleep(std::time::Duration::from_millis(wait_ms.into())).await;
+            }
+        })
+    }
+
     fn review<'a>(&'a self, definition: &'a Definition) -> BoxFuture<'a, Review> {
         Box::pin(review_here(definition, self.tasks, self.user.as_deref()))
     }
@@ -131,7 +141,9 @@ pub fn exception(error: &Error) -> Exception {
         Error::InvalidSignature => (403, "InvalidSignatureException"),
         Error::PermissionDenied | Error::Users(_) => (403, "AccessDeniedException"),
         Error::OverRate { .. } => (400, "ThrottlingException"),
-        Error::UserOverQuota => (400, "ExecutionLimitExceeded"),
+        Error::UserOverQuota => {
+            return Exception::new(400, "ExecutionLimitExceeded", format!("{error}: the user's quota is used up"));
+        }
         _ => (503, "ServiceUnavailable"),
     };
     Exception::new(status, name, error.to_string())

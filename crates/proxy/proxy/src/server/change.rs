@@ -59,16 +59,16 @@ impl Change {
         }
         let refused: BTreeSet<_> = change.problems.iter().map(|problem| problem.service.clone()).collect();
         for name in refused {
-            change.guard(&name, &catalog.services[&name], table, held);
+            change.guard(&name, &catalog, table, held);
         }
         change
     }
 
-    /// Gives the guards of the `refused` version to what stands in for it. A service that can neither have them nor be closed is left out.
-    fn guard(&mut self, name: &str, refused: &Service, table: &Table, held: &Sockets) {
+    /// Gives the guards of the refused version to what stands in for it. A service that can neither have them nor be closed is left out.
+    fn guard(&mut self, name: &str, catalog: &Catalog, table: &Table, held: &Sockets) {
         let changed = self.changed.get(name).map(|(draft, _)| &draft.service);
         let Some(stand_in) = changed.or_else(|| Some(&self.kept.get(name)?.service)) else { return };
-        let guarded = stand_in::guarded(stand_in, refused);
+        let guarded = stand_in::guarded(stand_in, &catalog.services[name], catalog);
         if guarded == *stand_in {
             return;
         }

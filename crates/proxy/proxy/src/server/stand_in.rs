@@ -14,7 +14,7 @@
 use std::collections::HashSet;
 
 use quorate_service_catalog::rules::Guard;
-use quorate_service_catalog::{Network, Route, Rules, Service};
+use quorate_service_catalog::{Catalog, Network, Route, Rules, Service};
 
 use crate::guard;
 
@@ -38,7 +38,10 @@ fn lock(rules: &mut Rules, earlier: Option<&Rules>) {
 }
 
 /// `stand_in`, where a request has to pass the guards of `refused` too.
-pub(super) fn guarded(stand_in: &Service, refused: &Service) -> Service {
+pub(super) fn guarded(stand_in: &Service, refused: &Service, catalog: &Catalog) -> Service {
+    let leads_to_guard = |route: &Route| {
+        route.to.as_ref().and_then(|to| catalog.services.get(to)).is_some_and(|to| keeps_out(&to.rules))
+    };
     let mut service = stand_in.clone();
     tighten(&mut service.rules, &refused.rules);
     if let Some(client_ca) = refused.tls.as_ref().and_then(|tls| tls.client_ca.as_ref()) {
@@ -54,8 +57,13 @@ pub(super) fn guarded(stand_in: &Service, refused: &Service) -> Service {
         let rest = &mut service.routes[reached..];
         let may_skip = rest.iter().any(|old| !old.rules.skip.is_empty());
         match rest.first_mut() {
-            Some(old) if old.picks_like(route) => tighten(&mut old.rules, &route.rules),
-            _ if may_skip || Guard::ALL.iter().any(|guard| route.rules.has(*guard)) => {
+            Some(old) if old.picks_like(route) => {
+                tighten(&mut old.rules, &route.rules);
+                if old.to != route.to && leads_to_guard(route) {
+                    add(&mut old.rules.deny, &Network::EVERYBODY);
+                }
+            }
+            _ if may_skip || keeps_out(&route.rules) || leads_to_guard(route) => {
                 service.routes.insert(reached, Route { to: None, rules: for_nobody(), ..route.clone() });
             }
             _ => {}
@@ -72,11 +80,20 @@ pub(super) fn closed(service: &Service) -> Service {
     Service { routes: Vec::new(), rules: for_nobody(), ..service.clone() }
 }
 
+fn keeps_out(rules: &Rules) -> bool {
+    Guard::ALL.iter().any(|guard| rules.has(*guard)) || turns_away(rules)
+}
+
+/// Whether all requests get an answer such as 403.
+fn turns_away(rules: &Rules) -> bool {
+    rules.answer.as_ref().is_some_and(|answer| (400..500).contains(&answer.status))
+}
+
 fn for_nobody() -> Rules {
     Rules { deny: Network::EVERYBODY.into(), ..Rules::default() }
 }
 
-/// Adds the guards of `new`. Networks have to be allowed by both, and any other guard replaces the one of its kind.
+/// Adds the guards of `new`. Networks have to be allowed by both, the lower rate holds, and users or a judge replace the old ones.
 fn tighten(rules: &mut Rules, new: &Rules) {
     let mut deny = new.deny.clone();
     match (&mut rules.allow, &new.allow) {
@@ -90,9 +107,13 @@ fn tighten(rules: &mut Rules, new: &Rules) {
         (old @ None, new) => old.clone_from(new),
         _ => {}
     }
+    if turns_away(new) && !rules.always_answers() {
+        deny.extend(Network::EVERYBODY);
+    }
     add(&mut rules.deny, &deny);
     rules.skip.retain(|guard| new.skip.contains(guard));
-    rules.rate_limit = new.rate_limit.clone().or(rules.rate_limit.take());
+    let limits = new.rate_limit.clone().into_iter().chain(rules.rate_limit.take());
+    rules.rate_limit = limits.max_by_key(|limit| limit.rate.period / limit.rate.count);
     rules.forward_auth = new.forward_auth.clone().or(rules.forward_auth.take());
     if let Some(mut guard) = new.basic_auth.clone() {
         let is_unusable = guard.file.take_if(|file| !guard::is_file_of_users(file)).is_some();

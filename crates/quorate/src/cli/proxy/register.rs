@@ -47,7 +47,7 @@ pub(super) async fn register(remote: &Remote, args: RegisterArgs) -> anyhow::Res
     let TargetName { service, address } = &args.name;
     let on_registered = |answer: &Changed, lease: i64| {
         // The registration goes on when nobody reads the output.
-        let _ = say_changed(remote, answer, &format!("registered {address} in {service}, lease {lease:x}"));
+        let _ = say_changed(remote, answer, &[], &format!("registered {address} in {service}, lease {lease:x}"));
     };
     let registration = Registration {
         cluster: remote.cluster(),

@@ -132,7 +132,7 @@ pub(super) async fn say_taken(remote: &Remote, service: &str, changed: &Changed,
         aside(&format!("warning: the proxy {name} has not confirmed the change; `quorate proxy list` shows its state"));
     }
     if refusing.is_empty() {
-        return say_changed(remote, changed, done);
+        return say_changed(remote, changed, &silent.into_keys().collect::<Vec<_>>(), done);
     }
     let sample = reports::sample(Some(cluster), &refusing, service).await;
     let reason = |name: &String| match sample.reports.get(name) {
@@ -148,10 +148,19 @@ pub(super) async fn say_taken(remote: &Remote, service: &str, changed: &Changed,
     )
 }
 
-pub(super) fn say_changed(remote: &Remote, changed: &Changed, done: &str) -> anyhow::Result<()> {
+pub(super) fn say_changed(
+    remote: &Remote,
+    changed: &Changed,
+    unconfirmed: &[String],
+    done: &str,
+) -> anyhow::Result<()> {
     let line = if changed.changed { done } else { "the change is valid; nothing was written" };
     changed.warnings.iter().for_each(|warning| aside(&format!("warning: {warning}")));
-    remote.output.say(changed, line)
+    let mut answer = serde_json::to_value(changed)?;
+    if !unconfirmed.is_empty() {
+        answer["unconfirmed"] = unconfirmed.into();
+    }
+    remote.output.say(&answer, line)
 }
 
 fn list_lines(list: &ServiceList) -> Vec<Line> {

@@ -174,7 +174,10 @@ pub(super) async fn stop(
     let answer = service.send(&call.waiting(CHILDREN_WAIT_MAX)).await?;
     let execution = service.describe_execution(arn).await?;
     let status = match execution["status"].as_str() {
-        Some("RUNNING") if is_parked(&execution) => "parked in its compensation",
+        Some("RUNNING") if is_parked(&execution) => {
+            aside(&advice(&short(&arn.into())));
+            "parked in its compensation"
+        }
         Some("RUNNING") if execution["compensation"]["childCount"].is_number() => "waiting for its children to end",
         Some("RUNNING") => "being compensated",
         status => status.unwrap_or_default(),
@@ -204,7 +207,7 @@ fn children(compensation: &Value) -> String {
 /// What to do about a parked execution.
 pub(crate) fn advice(name: &str) -> String {
     format!(
-        "Remove the cause, and run `quorate workflow redrive {name}`. Or undo the operation yourself, and run `quorate workflow stop \
+        "Remove the cause, and run `quorate workflow redrive {name}`. Or do by hand what is missing, and run `quorate workflow stop \
          {name} --error Quorate.Skip`"
     )
 }

@@ -100,7 +100,7 @@ async fn only_a_claim_without_a_report_is_offered_again() {
     }
     let [kept, lost] = take(&herd, 2).await.try_into().expect("two tasks wait");
     assert_eq!(herd.exchange(wish(vec![heartbeat(&kept)], 0)).await.receipts, [Receipt::Accepted]);
-    *lock(&cluster.stopped_at) = Some(Duration::from_secs(6));
+    *lock(&cluster.stopped_at) = Some(Duration::from_secs(5));
     let [again] = take(&herd, 2).await.try_into().expect("one task is offered again");
     assert_eq!((again.task.token, again.is_redelivered, lost.is_redelivered), (lost.task.token, true, false));
 

@@ -20,6 +20,7 @@ use super::branch::{BranchId, ROOT, text};
 use super::fault::{Fault, Origin};
 use super::run::Run;
 use super::{End, Mutant, Refusal, Status, Version};
+use crate::definition::Kind;
 use crate::json::{self, DATA_BYTES_MAX};
 
 impl Run<'_, '_> {
@@ -70,12 +71,11 @@ impl Run<'_, '_> {
             (Status::TimedOut, _) => String::from("it has timed out"),
             (_, error) => format!("it has failed with {}", error.as_deref().unwrap_or("an error")),
         };
-        self.park(
-            id,
-            format!(
-                "The saga is past its pivot and cannot be undone, but {what}. A redrive goes on, and a skip ends it."
-            ),
-        );
+        let next = match root.map(|_| &self.state(ROOT).kind) {
+            Some(Kind::Fail { .. }) => "It has reached a Fail state, so do its later steps by hand, and skip",
+            _ => "A redrive goes on, and a skip ends it",
+        };
+        self.park(id, format!("The saga is past its pivot and cannot be undone, but {what}. {next}."));
     }
 
     /// Drops the compensation with the branch `id`, and continues the halted branches after this event.
