@@ -88,7 +88,7 @@ def test_a_quota_holds_for_the_tasks_and_the_executions_of_its_user(users):
     assert "quota" in users.ask("POST /v1/workflows/w/executions", {"name": "own"}, OWNER)
     users.do("POST /v1/workflows/w/executions", {"name": "first"})
     ended = users.do("GET /v1/executions/w:first?wait=20")
-    assert ended["status"] == "FAILED" and "quota" in ended["cause"] and users.ask("GET /v1/kv/shop/task").startswith("404")
+    assert ended["status"] == "FAILED" and "space exceeded" in ended["cause"] and users.ask("GET /v1/kv/shop/task").startswith("404")
 
 
 def test_a_command_follows_an_execution_within_the_rate_of_its_user(users):

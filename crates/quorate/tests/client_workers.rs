@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use quorate_client::http::Connections;
-use quorate_client::worker::{Failure, Task};
-use quorate_client::{Client, Error, Security};
+use quorate_client::worker::{Event, Failure, Task};
+use quorate_client::{Client, Security};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
@@ -76,6 +76,12 @@ async fn kernel_a_worker_reports_what_its_function_does_and_learns_of_a_stop() {
     let worker = client.worker().activity("work", function.clone()).concurrency(2);
     assert_eq!(soon(worker.run_until(user)).await, Ok(()));
 
-    let refused = soon(client.worker().activity("missing", function).run_until(std::future::pending::<()>())).await;
-    assert!(matches!(refused, Err(Error::Refused { status: 404, .. })), "{refused:?}");
+    let (tell, mut told) = mpsc::unbounded_channel();
+    let waiting = client.worker().activity("missing", function).on_event(move |event| {
+        if let Event::Missing(activity) = event {
+            tell.send(activity.to_owned()).expect("the test listens");
+        }
+    });
+    let user = async { assert_eq!(told.recv().await.as_deref(), Some("missing")) };
+    assert_eq!(soon(waiting.run_until(user)).await, Ok(()));
 }

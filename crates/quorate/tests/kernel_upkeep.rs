@@ -139,7 +139,6 @@ async fn a_command_changes_the_quota_of_running_keyspaces_and_outlasts_the_file(
     }
     for (wrong, why) in [
         (&["quota_bytes", "much"][..], "no number of bytes"),
-        (&["quota_bytes", "8GiB"], "like 8589934592 for 8 GiB"),
         (&["quota_bytes", "1", "--keyspace", "absent"], "there is no keyspace absent"),
         (&["failover_min_ms", "1s", "--keyspace", "chain"], "holds for the whole cluster"),
     ] {

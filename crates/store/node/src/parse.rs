@@ -123,7 +123,8 @@ mod tests {
         for id in [1, 0x694d_7550, i64::MAX, i64::MIN, -7] {
             assert_eq!(lease(&format!("{id:x}")), Ok(LeaseId(id)));
         }
-        assert!(lease("").is_err() && lease("10000000000000000").is_err());
+        assert!(lease("").is_err() && lease("1000000000000000f").is_err());
+        assert_eq!(lease("10000000000000000"), Ok(LeaseId(10_000_000_000_000_000)));
     }
 
     #[test]

@@ -225,6 +225,10 @@ impl Reader {
                 Names::Sdk => time.text(TimeFormat::Iso).into(),
                 Names::Wire | Names::Pascal => time.milliseconds().into(),
             }),
+            // Keys and signatures are known to be no text, and definitions rely on their plain base64.
+            Shape::Blob if self.names == Names::Sdk && self.operation.model.signing_name == "kms" => {
+                Some(decoded(text).into())
+            }
             Shape::Blob | Shape::Stream if self.names == Names::Sdk => STANDARD.decode(text).ok().map(|it| bytes(&it)),
             _ => None,
         };

@@ -1,6 +1,6 @@
 //! Finds task tokens in a text. A token begins with the id of its execution, and only that of an unfinished one can be answered.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::ops::Range;
 
 use crate::activities::PREFIX_DIGITS;
@@ -35,9 +35,9 @@ impl Herd {
             let mut found = Vec::new();
             for run in runs {
                 for (at, id) in self.unfinished_in(text, &run).await {
-                    if !machines.contains_key(&id) {
+                    if let Entry::Vacant(unknown) = machines.entry(id) {
                         let record = self.load_briefly(id).await?;
-                        machines.insert(id, record.map(|it| it.execution.describe_briefly().start.machine_arn));
+                        unknown.insert(record.map(|it| it.execution.describe_briefly().start.machine_arn));
                     }
                     let proof = at + Id::DIGITS..run.end.min(at + PREFIX_DIGITS);
                     found.push(FoundToken { proof, machine_arn: machines[&id].clone() });

@@ -68,7 +68,7 @@ impl Gate {
     /// # Errors
     /// [`Error::OverRate`].
     pub fn enter(&self, caller: Caller, written_bytes: usize) -> Result<Caller, Error> {
-        if caller.counted != Counted::ForNone || !self.tenants.has_limited_users() {
+        if caller.counted != Counted::Not || !self.tenants.has_limited_users() {
             return Ok(caller);
         }
         self.count(&caller, &Demand { written_bytes, ..Demand::default() })?;

@@ -34,7 +34,7 @@ pub struct Caller {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Counted {
     #[default]
-    ForNone,
+    Not,
     /// For the rate of its user. Its steps still count for their keyspaces, and with their bytes.
     ForUser,
     /// Nothing refuses its steps.
@@ -74,7 +74,7 @@ impl Caller {
         let address = connection.map(|connection| connection.address);
         let is_tls = connection.is_some_and(|connection| connection.is_tls);
         let credentials = name.map_or(Credentials::None, Credentials::Certificate);
-        let caller = Self { address, is_tls, credentials, counted: Counted::ForNone };
+        let caller = Self { address, is_tls, credentials, counted: Counted::Not };
         match headers.get("token").or_else(|| headers.get(http::header::AUTHORIZATION)) {
             Some(token) => caller.with_token(token.as_bytes()),
             None => caller,
@@ -104,7 +104,7 @@ impl Caller {
     /// The same client for a further request.
     #[must_use]
     pub fn uncounted(self) -> Self {
-        Self { counted: if self.is_node() { Counted::ForAll } else { Counted::ForNone }, ..self }
+        Self { counted: if self.is_node() { Counted::ForAll } else { Counted::Not }, ..self }
     }
 
     /// The same client with this token, which may follow `Bearer`.

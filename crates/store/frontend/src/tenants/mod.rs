@@ -94,7 +94,7 @@ impl Tenants {
         named.sort_unstable();
         named.dedup();
         let now = clock::now();
-        let is_new = counted == Counted::ForNone;
+        let is_new = counted == Counted::Not;
         let of_user = user.filter(|_| is_new).and_then(|name| Some(("user", name, users.get(name)?)));
         let of_keyspaces = named.iter().filter_map(|name| Some(("keyspace", name.as_str(), keyspaces.get(*name)?)));
         let longest = of_user.into_iter().chain(of_keyspaces).max_by_key(|(.., bucket)| bucket.wait(now));

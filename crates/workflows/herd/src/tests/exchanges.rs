@@ -93,14 +93,12 @@ async fn a_result_claims_no_task_of_another_activity_and_counts_once() {
 
 #[tokio::test]
 async fn only_a_claim_without_a_report_is_offered_again() {
-    let (cluster, [herd]) = engines(PATIENCE).await;
-    *lock(&cluster.stopped_at) = Some(Duration::ZERO);
+    let (_, [herd]) = engines(PATIENCE).await;
     for name in 0..2 {
         start(&herd, name, &sequence(&[task(json!({}))])).await;
     }
     let [kept, lost] = take(&herd, 2).await.try_into().expect("two tasks wait");
     assert_eq!(herd.exchange(wish(vec![heartbeat(&kept)], 0)).await.receipts, [Receipt::Accepted]);
-    *lock(&cluster.stopped_at) = Some(Duration::from_secs(5));
     let [again] = take(&herd, 2).await.try_into().expect("one task is offered again");
     assert_eq!((again.task.token, again.is_redelivered, lost.is_redelivered), (lost.task.token, true, false));
 
