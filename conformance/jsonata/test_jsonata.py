@@ -49,7 +49,8 @@ def ask(command: list[str], cases: list[Case]) -> list[dict[str, Any]]:
     while len(answers) < len(cases):
         lines = "".join(json.dumps(case) + "\n" for case in cases[len(answers) :])
         ended = subprocess.run(command, input=lines.encode(), capture_output=True, env={**os.environ, "TZ": "UTC"}, check=False)
-        answers += [json.loads(line, parse_int=float) for line in ended.stdout.splitlines()]
+        printed = [json.loads(line, parse_int=float) for line in ended.stdout.splitlines()]
+        answers += [it[0] if isinstance(it, list) else it for it in printed]  # our worker adds the processor time
         if len(answers) < len(cases):
             assert ended.returncode and command[0] != "node", ended.stderr
             answers.append({"Err": "the worker died"})

@@ -100,7 +100,7 @@ WRONG_FILES = {
     "a sample that is no number": (WEB + "[proxy]\naccess_log_sample = nan\n", ":4: proxy.access_log_sample", "0 to 1"),
     "a capital in a name": ("[services.Web]\n", ":1: services.Web", "small letters"),
     "an empty file": ("", ": there is no service", "[services.web]"),
-    "UTF-16": (WEB.encode("utf-16"), ":1:", "UTF-8"),
+    "Windows-1252": (f"# größer\n{WEB}".encode("cp1252"), ":1:", "UTF-8"),
     "5 MiB": (b"#" * (5 << 20), ": the file is larger", "4 MiB"),
     "deep nesting": (WEB + "routes = " + "[" * 100_000, ":3:", ""),
     "too many targets": (service("web", None, [f"a:{port + 1}" for port in range(10_001)]), ":2: services.web.targets", "at most 10000"),

@@ -89,6 +89,9 @@ impl Generator<'_> {
         let mut definition = sequence(states);
         if self.has_timeout {
             definition["TimeoutSeconds"] = json!(self.draw.pick(&[1, 3, 8, 30]));
+        } else if self.has_pivot && level > 0 {
+            // It may wait for a resource of its parent, whose timeout does not end a child that is past its pivot.
+            definition["TimeoutSeconds"] = json!(30);
         }
         if !self.one_in(12) {
             return (format!("m{level}"), definition);

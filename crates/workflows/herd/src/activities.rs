@@ -18,6 +18,8 @@ use crate::{BACKOFF, Error, Herd, Record};
 const CONFIRM_AFTER: Duration = Duration::from_millis(100);
 /// How long a claim may stay unconfirmed, in milliseconds.
 pub(crate) const UNCONFIRMED_MS_MAX: u64 = 5_000;
+/// The same after an outage. It is less than timeouts get back, so that a task which no worker has is offered again before it times out.
+const UNCONFIRMED_AFTER_OUTAGE_MS_MAX: u64 = 4_000;
 /// Among how many of the first tasks a poll chooses after it has lost one to another node.
 pub(crate) const SPREAD: u64 = 32;
 /// The digits of a token before the id of its task: the execution's id, and a proof of the same length.
@@ -165,7 +167,7 @@ impl Record {
     /// Gives workers and executions the time back that an outage has taken.
     pub(crate) fn make_up_for(&mut self, outage: Outage, step: &mut Step<'_>) {
         for (_, at) in &mut self.unconfirmed {
-            *at = outage.postpone(*at, UNCONFIRMED_MS_MAX, step.now);
+            *at = outage.postpone(*at, UNCONFIRMED_AFTER_OUTAGE_MS_MAX, step.now);
         }
         let _ = self.execution.on(Input::Outage { outage, task: None }, step); // nothing refuses it
     }
