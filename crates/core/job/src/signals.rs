@@ -9,7 +9,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 pub struct StopSignals(Vec<Signal>);
 
 impl StopSignals {
-    /// From now on these signals no longer end the process.
+    /// Catches these signals, so that they do not end the process.
     ///
     /// # Errors
     /// When the kernel refuses a handler.

@@ -23,7 +23,7 @@
 //! | `activities`, `runner` | tasks for workers; timers and calls |
 //! | `exchange` | our own protocol for workers: many results and claims in one request |
 //! | `pollers` | when workers last polled at this node |
-//! | `callers`, `terms` | which head makes each call; how a node that is no longer the head finishes its calls |
+//! | `callers`, `terms` | which head makes each call; how a node finishes its calls after its term |
 //! | `calls`, `places` | makes one call; how many are under way |
 //! | `outages` | when this node could not serve, so that no timeout counts that time |
 //! | `children` | starts, stops and awaits the children of an execution |

@@ -65,7 +65,7 @@ pub struct Record {
     /// Several heads may make the calls up to this one. From the second version on.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) repeated: TaskId,
-    /// Who makes each call that must be accounted for. From the fourth version on.
+    /// The maker of each call that must be accounted for. From the fourth version on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) claims: Vec<Claim>,
     /// The index of the shard that has it.

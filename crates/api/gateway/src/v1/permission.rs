@@ -1,4 +1,5 @@
-//! Who sends a request to `/v1`, and the action of each route. Both are checked, and the request is counted for its user, before the route's handler runs.
+//! The sender of a request to `/v1`, and the action of each route. Before a handler runs, both are checked, and the request counts for the rate
+//! of its user.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

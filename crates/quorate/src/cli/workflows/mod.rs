@@ -383,7 +383,7 @@ pub(super) fn unique_name() -> String {
     quorate_states_language::expression::uuid(host.random(), host.random())
 }
 
-/// Reads a file that is no longer than a definition may be.
+/// Reads a file of at most the size of a definition.
 fn read_text(file: &Path) -> anyhow::Result<String> {
     read_file(file, DEFINITION_BYTES_MAX)
 }

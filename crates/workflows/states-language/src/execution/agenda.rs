@@ -59,7 +59,7 @@ impl Execution {
         self.branches.values().filter_map(accountable).collect()
     }
 
-    /// Whom this call goes to, if it is the request of a task.
+    /// The receiver of this call, if it is the request of a task.
     pub fn callee_of(&self, task: TaskId) -> Option<Callee> {
         let mut attempts = self.branches.values().filter_map(Branch::attempt);
         attempts.find(|it| it.task == task && it.stage == Stage::Calling).map(|it| Callee::of(&it.resource))

@@ -205,7 +205,7 @@ pub enum Input {
         /// The error's cause.
         cause: Option<String>,
     },
-    /// The parent no longer waits for the execution. That stops it, unless it is past its pivot.
+    /// The parent gives the execution up. That stops it, unless it is past its pivot.
     Recall,
     /// `ParkExecution`: holds a compensation until a person redrives it.
     Park {

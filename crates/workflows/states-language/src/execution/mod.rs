@@ -18,7 +18,7 @@
 //! | `stream` | a map run that keeps its items, failures and results outside the record |
 //! | `fault`, `recovery` | `Retry`, `Catch`, the end of an execution, and redrive |
 //! | `operation`, `compensation` | the ledger of operations, and how it is undone |
-//! | `pivot` | what happens to a saga that can no longer be undone |
+//! | `pivot` | what happens to a saga past its pivot |
 //! | `patience`, `waiting` | makes up for trouble of the engine; tells what has no end in sight |
 //! | `children` | stops the executions that this one no longer waits for |
 //! | `claims`, `version` | what each step asserts; the forms in which an execution is stored |

@@ -11,7 +11,7 @@ use super::{Execution, JOB_PREFIX};
 use crate::definition::Resource;
 use crate::time::Millis;
 
-/// After so many retries, heartbeats no longer show progress.
+/// With so many retries, a task counts as stuck despite its heartbeats.
 const RETRIES_MIN: u64 = 3;
 
 impl Execution {
