@@ -11,12 +11,15 @@
 //!
 //! Rejected: skipping unknown fields. A proxy that skipped a new setting which restricts access would serve without the restriction.
 
+mod proxy;
+
 use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+pub use self::proxy::{RunningProxy, Taken};
 use crate::effect::Scope;
 use crate::{Catalog, Problem, SERVICES_MAX, Service, TARGETS_MAX, Target, check_name, check_target_address};
 
@@ -406,30 +409,6 @@ pub struct Changed {
     /// The settings that have no effect after the change: those of its service, and those of others that had one before.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-}
-
-/// Where a running proxy gives its report.
-#[derive(Serialize, Deserialize, Clone, Debug)]
-pub struct RunningProxy {
-    /// The name of its machine.
-    pub host: String,
-    /// Its admin address.
-    pub admin: String,
-    /// What `/report` demands.
-    pub token: String,
-    /// How far it has followed the services. Proxies of 0.2.0 do not tell.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub taken: Option<Taken>,
-}
-
-/// Which changes of services a proxy has taken.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
-#[serde(default)]
-pub struct Taken {
-    /// It has taken or refused every change up to this revision.
-    pub revision: u64,
-    /// The services with the newest changes that it refuses, each with the revision of that change.
-    pub refused: BTreeMap<String, u64>,
 }
 
 #[cfg(test)]
