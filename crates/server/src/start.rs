@@ -69,7 +69,6 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
             auth,
             tenants,
             exchange: Some(node.exchange.clone()),
-            client_ports: Some(quorate_etcd::previous::nodes()),
             stop: Stop::new(gateways_stopped),
         },
     };

@@ -5,18 +5,22 @@ use quorate_etcd_messages::etcdserverpb::ResponseHeader;
 use quorate_etcd_messages::metadata::{HAS_LEADER, OPERATION_ID};
 use quorate_etcd_messages::rpc::Rpc;
 use quorate_frontend::auth::{Action, Caller};
-use quorate_frontend::{Call, Frontend, MemoryPermit, Pending};
+use quorate_frontend::{Call, Error, Frontend, MemoryPermit, Pending};
 use quorate_kv::Revision;
 use quorate_kv::once::check_id;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
+use crate::convert;
 use crate::errors::OrStatus;
 use crate::streamed_answer::Form;
-use crate::{convert, previous};
 
 /// The longest request that is decoded before its login is checked.
 const SHORT_BYTES_MAX: usize = 4 << 10;
+
+/// A node of 0.2.0 below feature level 2 forwards requests to the port for clients, with this metadata. To serve such a request as a
+/// client's would be wrong: it may be meant for one shard only, or may have been done already.
+const FORWARDED_FOR: &str = "quorate-passed-on";
 
 /// What a handler returns.
 pub(crate) type Answer<T> = Result<T, Status>;
@@ -30,8 +34,6 @@ pub struct CallContext {
     pub(crate) frontend: Frontend,
     pub(crate) caller: Caller,
     pub(crate) metadata: MetadataMap,
-    /// Whether a name in the metadata begins with `quorate-`. One pass costs less than a search for each, which most calls lack.
-    pub(crate) has_own_metadata: bool,
     pub(crate) streamed_form: Option<Form>,
     /// The metadata and the extensions that the answer gets.
     pub(crate) response: Response<()>,
@@ -41,8 +43,7 @@ impl CallContext {
     /// A call whose client accepts a streamed range in `streamed_form`, if there is one.
     #[must_use]
     pub fn new(frontend: Frontend, caller: Caller, metadata: MetadataMap, streamed_form: Option<Form>) -> Self {
-        let has_own_metadata = metadata.as_ref().keys().any(|name| name.as_str().starts_with("quorate-"));
-        Self { frontend, caller, metadata, has_own_metadata, streamed_form, response: Response::new(()) }
+        Self { frontend, caller, metadata, streamed_form, response: Response::new(()) }
     }
 
     /// Takes a request of gRPC apart.
@@ -65,9 +66,12 @@ impl CallContext {
     /// The caller and the options, for a request whose permissions the frontend checks.
     ///
     /// # Errors
-    /// When the operation id is empty or too long, or the request has metadata that only nodes of the previous release may send.
+    /// When the operation id is empty or too long, or another node has forwarded the request to this port.
     pub(crate) fn call(&self) -> Answer<Call> {
-        let mut call = Call { caller: self.caller.clone(), ..previous::call(self).or_status()? };
+        if self.metadata.contains_key(FORWARDED_FOR) {
+            return Err(Error::NodesOnly).or_status();
+        }
+        let mut call = Call { caller: self.caller.clone(), ..Call::default() };
         call.requires_leader = self.metadata.get(HAS_LEADER).is_some_and(|wanted| wanted.as_bytes() == b"true");
         if let Some(id) = self.metadata.get(OPERATION_ID) {
             check_id(id.as_bytes()).or_status()?;

@@ -1,5 +1,4 @@
-//! Translates between the store's types and etcd's messages on the client's side. The command line uses this, and so
-//! does a node that sends requests to a node of the previous release.
+//! Translates between the store's types and etcd's messages on the client's side. The command line uses this.
 
 use bytes::Bytes;
 use quorate_kv as kv;

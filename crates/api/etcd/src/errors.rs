@@ -74,7 +74,6 @@ fn code_and_prefix(error: &Error) -> (Code, &'static str) {
         Error::LockHeld | Error::ReshardedByAnother => (Code::Aborted, ""),
         Error::SessionExpired | Error::ElectionNoLeader | Error::ElectionNotLeader => (Code::Unknown, ""),
         Error::DuplicateWatchId | Error::EmptyWatch => (Code::InvalidArgument, "mvcc: "),
-        Error::Other { code, .. } => (Code::from_i32(*code as i32), ""),
     }
 }
 
@@ -97,7 +96,7 @@ pub fn status(error: &Error) -> Status {
     if let Some(advice) = error.advice() {
         metadata.insert(ADVICE, advice.parse().expect("advice is written in ASCII"));
     }
-    if matches!(error, Error::NoLeader | Error::KeyspaceLeaderless(_)) {
+    if matches!(error, Error::NoLeader | Error::KeyspaceLeaderless(_) | Error::Removed) {
         metadata.insert(ASK_ANOTHER, MetadataValue::from_static("true"));
     }
     if let Error::OverRate { wait_ms, .. } = error {

@@ -142,9 +142,20 @@ mod tests {
     use tonic::Streaming;
 
     use super::*;
-    use crate::previous::unparsed::Unparsed;
 
     const BYTES_MAX: usize = 6;
+
+    /// Leaves a message as bytes.
+    struct Unparsed;
+
+    impl tonic::codec::Decoder for Unparsed {
+        type Item = Bytes;
+        type Error = Status;
+
+        fn decode(&mut self, buffer: &mut tonic::codec::DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+            Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
+        }
+    }
 
     fn body(bytes: &[u8], step: usize) -> Body {
         let frames = bytes.chunks(step).map(|part| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(part))));

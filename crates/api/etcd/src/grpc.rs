@@ -8,8 +8,8 @@ use std::task::{Context, Poll};
 use futures_util::future::BoxFuture;
 use quorate_etcd_messages::codec::Codec;
 use quorate_etcd_messages::decode;
-use quorate_etcd_messages::rpc::{self, Rpc};
-use quorate_frontend::{Frontend, RESHARD_BYTES_MAX};
+use quorate_etcd_messages::rpc::Rpc;
+use quorate_frontend::Frontend;
 use tonic::body::Body;
 use tonic::codegen::{BoxStream, Service};
 use tonic::server::Grpc;
@@ -21,10 +21,7 @@ use crate::{election, errors, framing, health, kv, lease, maintenance, watch};
 
 /// Answers a call. Its sender has the permissions that do not depend on the message.
 pub fn serve(frontend: Frontend, rpc: Rpc, request: http::Request<Body>) -> BoxFuture<'static, http::Response<Body>> {
-    // Nodes of the previous release move keys in such large requests; the frontend checks the size of client writes again.
-    let may_move = rpc.service() == rpc::Service::Kv && frontend.topology.may_have_previous_release();
-    let moved_bytes_max = if may_move { RESHARD_BYTES_MAX } else { 0 };
-    let bytes_max = frontend.limits.message_bytes_max() + moved_bytes_max;
+    let bytes_max = frontend.limits.message_bytes_max();
     if let Err(status) = framing::check_encoding(request.headers()) {
         return Box::pin(std::future::ready(status.into_http()));
     }

@@ -12,7 +12,6 @@ use tonic::Status;
 use tonic::codegen::BoxStream;
 
 use super::convert::{self, header};
-use super::previous;
 use super::streamed_answer::StreamedResponse;
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_frontend::{
@@ -21,10 +20,9 @@ use quorate_frontend::{
 
 pub async fn range(cx: &mut CallContext, request: pb::RangeRequest) -> Answer<pb::RangeResponse> {
     let call = cx.call()?;
-    let (page_bytes, shard) = (previous::page_bytes(cx), previous::shard(cx));
     let serializable = request.serializable;
     let range = convert::range(request)?;
-    let request = RangeRequest { range, serializable, page_bytes, accepts_stream: cx.streamed_form.is_some(), shard };
+    let request = RangeRequest { serializable, accepts_stream: cx.streamed_form.is_some(), ..RangeRequest::new(range) };
     match (cx.frontend.keys.range(&call, request).await.map_err(Error::of_read).or_status()?, cx.streamed_form) {
         (RangeReply::Whole(WholeRange { revision, found, permit, is_slow_to_encode }), _) => {
             cx.hold(permit, is_slow_to_encode);
@@ -67,9 +65,6 @@ pub async fn range_stream(cx: &CallContext, request: pb::RangeRequest) -> Answer
 }
 
 pub async fn put(cx: &mut CallContext, request: pb::PutRequest) -> Answer<pb::PutResponse> {
-    if let Some(shard) = previous::shard(cx) {
-        return previous::reshard(cx, shard, request).await;
-    }
     let call = cx.call()?;
     let put = convert::put(fits(cx, request)?).or_status()?;
     let (revision, prev_kv, permit) = cx.frontend.keys.put(&call, put).await.or_status()?;

@@ -8,7 +8,6 @@ use tonic::Streaming;
 use tonic::codegen::BoxStream;
 
 use super::convert::header;
-use super::previous;
 use crate::call::{Answer, CallContext};
 use crate::errors::{self, EtcdError, OrStatus};
 use quorate_etcd_messages::etcdserverpb as pb;
@@ -30,14 +29,9 @@ fn in_seconds(term_ms: i64) -> i64 {
 
 pub async fn grant(cx: &CallContext, request: pb::LeaseGrantRequest) -> Answer<pb::LeaseGrantResponse> {
     let call = cx.call()?;
-    let exact_ms = previous::term_ms(cx);
-    let term_s = || lease::term_s(request.ttl, cx.frontend.limits.lease_ttl_min_s);
-    let term_ms = match exact_ms {
-        Some(term_ms) => term_ms,
-        None => 1_000 * term_s().map_err(|_| EtcdError::LeaseTtlTooLarge)?,
-    };
-    let prolongs = exact_ms.is_some() && request.id != 0;
-    let grant = Request::GrantLease { id: LeaseId(request.id), term_ms, prolongs };
+    let term_s = lease::term_s(request.ttl, cx.frontend.limits.lease_ttl_min_s);
+    let term_ms = 1_000 * term_s.map_err(|_| EtcdError::LeaseTtlTooLarge)?;
+    let grant = Request::GrantLease { id: LeaseId(request.id), term_ms, prolongs: false };
     let (revision, LeaseId(id), term_ms): Granted = cx.frontend.gate.ask(&call, grant).await.or_status()?;
     Ok(pb::LeaseGrantResponse { header: cx.header(revision), id, ttl: in_seconds(term_ms), error: String::new() })
 }

@@ -10,7 +10,6 @@
 //! | `errors`                        | the gRPC codes and texts that etcd's clients look for                      |
 //! | `slow_item`                     | tells the server when another thread should encode a stream's next answer  |
 //! | `streamed_answer`               | writes large range answers page by page                                    |
-//! | `previous`                      | the requests that nodes of the previous release send to each other         |
 //!
 //! The messages, and the table of all calls, are in the crate `quorate-etcd-messages`. Sources for what clients rely on: etcd's
 //! API reference, its `rpctypes/error.go`, and its clients.
@@ -29,7 +28,6 @@ mod kv;
 mod lease;
 mod lock;
 mod maintenance;
-pub mod previous;
 mod slow_item;
 mod streamed_answer;
 pub mod unary;

@@ -5,15 +5,13 @@ use crate::errors::queue_status;
 use quorate_kv::LeaseId;
 use quorate_kv::lock::Place;
 
-use super::previous;
 use quorate_etcd_messages::v3lockpb as pb;
 use quorate_frontend::{LockRequest, Request};
 
-pub async fn lock(cx: &mut CallContext, request: pb::LockRequest) -> Answer<pb::LockResponse> {
-    let wanted = previous::with_lock_options(cx, LockRequest::new(request.name, LeaseId(request.lease)));
+pub async fn lock(cx: &CallContext, request: pb::LockRequest) -> Answer<pb::LockResponse> {
+    let wanted = LockRequest::new(request.name, LeaseId(request.lease));
     let (revision, place): (_, Place) =
         cx.frontend.gate.ask(&cx.call()?, Request::Lock(wanted)).await.map_err(queue_status)?;
-    previous::set_fence(cx, place.created);
     Ok(pb::LockResponse { header: cx.header(revision), key: place.key })
 }
 

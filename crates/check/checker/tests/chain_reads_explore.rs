@@ -7,8 +7,8 @@ use quorate_checker::casts::Lists;
 use quorate_checker::casts::chain::ListRequest;
 use quorate_checker::casts::chain_moves::{Moves, cast};
 use quorate_checker::{Alarms, Faults};
+use quorate_model::Feature;
 use quorate_model::NodeId;
-use quorate_protocols::chain::membership::LEVEL;
 use quorate_protocols::chain::{Change, Mutant, Node};
 
 use crate::support::explored;
@@ -20,7 +20,7 @@ use ListRequest::{Append, Read};
 fn leaseless(founders: Vec<u32>, plan: Vec<Change>, people: Vec<(u32, Vec<ListRequest>)>) -> Moves {
     let mut moves = Moves::new(founders, plan, people);
     moves.options.lease_term = Some(Duration::ZERO);
-    moves.at_level(LEVEL)
+    moves.at_level(Feature::LeastCopies.level())
 }
 
 /// Nothing is lost, so nothing needs to be repeated.

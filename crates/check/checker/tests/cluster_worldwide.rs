@@ -14,8 +14,8 @@ use quorate_checker::casts::chain::{ListRequest, Seat as _};
 use quorate_checker::casts::cluster::{self, Alter, Shape};
 use quorate_checker::simulate::{self, Bounds, Draw, Drift, Fault, Geography, Plan, Report, Severity, Site, simulate};
 use quorate_control::swami::{self, Swami};
+use quorate_model::Feature;
 use quorate_model::{LEVEL_MAX, Pid, time};
-use quorate_protocols::chain::membership::{LEVEL, OFFER_LEVEL};
 use quorate_protocols::chain::{Mutant, Node};
 
 use crate::support::simulated::{MUTANT_SEEDS_MAX, first, found, holds, seeds};
@@ -129,9 +129,9 @@ fn after_two_pauses(level: u32) -> BTreeSet<String> {
 #[test]
 fn the_previous_release_refutes_both_claims() {
     assert_eq!(after_two_pauses(LEVEL_MAX), BTreeSet::new());
-    let broken = after_two_pauses(LEVEL - 1);
+    let broken = after_two_pauses(Feature::LeastCopies.level() - 1);
     assert!(broken.contains("what was acknowledged is on a member's disk"), "{broken:?}");
-    let previous_release = |shape| Shape { level: LEVEL - 1, ..shape };
+    let previous_release = |shape| Shape { level: Feature::LeastCopies.level() - 1, ..shape };
     assert!(found("liveness", with_deaths(3, previous_release, MUTANT_SEEDS)).starts_with("all is answered"));
 }
 
@@ -159,7 +159,7 @@ fn after_a_joiner_loses_its_disk(level: u32, alter: impl Fn(Shape) -> Shape) -> 
 
 #[test]
 fn a_new_disk_does_not_take_over_the_join_of_a_lost_one() {
-    for level in [OFFER_LEVEL - 1, OFFER_LEVEL] {
+    for level in [Feature::JoinOffers.level() - 1, Feature::JoinOffers.level()] {
         assert_eq!(after_a_joiner_loses_its_disk(level, |shape| shape), BTreeSet::new(), "level {level}");
         let broken = after_a_joiner_loses_its_disk(level, breaking(|it| it.breaking(Mutant::TakesAnyJoin)));
         assert!(broken.contains("what is committed is on the disks of all members"), "level {level}: {broken:?}");

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use expect_test::expect;
 use quorate_control::swami::{Addresses, Command, Decision, Founded, Observed, State, System, decide};
+use quorate_model::Feature;
 use quorate_model::{Machine as _, NodeId};
-use quorate_protocols::chain::membership::LEVEL;
 use quorate_protocols::chain::{Change, Configuration};
 
 type Nodes = BTreeSet<NodeId>;
@@ -168,22 +168,24 @@ fn configuration(world: &World) -> Configuration {
 
 #[test]
 fn a_chain_survives_the_loss_of_any_minority_and_goes_on_with_any_majority() {
-    expect!["holds: 2640 states"].assert_eq(&Model::new(3, LEVEL, Some).explore());
+    expect!["holds: 2640 states"].assert_eq(&Model::new(3, Feature::LeastCopies.level(), Some).explore());
     #[cfg(feature = "proofs")]
-    expect!["holds: 1994880 states"].assert_eq(&Model::new(5, LEVEL, Some).explore());
+    expect!["holds: 1994880 states"].assert_eq(&Model::new(5, Feature::LeastCopies.level(), Some).explore());
 }
 
 #[test]
 fn each_broken_rule_of_the_least_copies_is_refuted() {
     let explored = |level, alter| Model::new(3, level, alter).explore();
     expect!["refuted in 4 steps: no write is acknowledged on a minority of the disks"]
-        .assert_eq(&explored(LEVEL - 1, Some));
+        .assert_eq(&explored(Feature::LeastCopies.level() - 1, Some));
     let keeps_dead_tail: Alter = |change| Some(change).filter(|change| !matches!(change, Change::Lead(_)));
-    expect!["refuted in 4 steps: a majority goes on"].assert_eq(&explored(LEVEL, keeps_dead_tail));
+    expect!["refuted in 4 steps: a majority goes on"]
+        .assert_eq(&explored(Feature::LeastCopies.level(), keeps_dead_tail));
     let does_not_hold: Alter = |change| Some(change.removed().map_or(change, Change::Leave));
     expect!["refuted in 4 steps: no write is acknowledged on a minority of the disks"]
-        .assert_eq(&explored(LEVEL, does_not_hold));
+        .assert_eq(&explored(Feature::LeastCopies.level(), does_not_hold));
     let removes_dead_tail: Alter =
         |change| Some(if let Change::Lead(tail) = change { Change::Vacate(tail) } else { change });
-    expect!["refuted in 6 steps: a member has every acknowledged write"].assert_eq(&explored(LEVEL, removes_dead_tail));
+    expect!["refuted in 6 steps: a member has every acknowledged write"]
+        .assert_eq(&explored(Feature::LeastCopies.level(), removes_dead_tail));
 }

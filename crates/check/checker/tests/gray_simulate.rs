@@ -12,6 +12,7 @@ use quorate_checker::casts::cluster::{self, Alter};
 use quorate_checker::casts::paxos_log::{self, LogRequest};
 use quorate_checker::simulate::{self, Ailment, Bounds, Course, Draw, Fault, Flaw, Plan, Simulation, Site, simulate};
 use quorate_control::swami::{self, Swami, System, Trouble};
+use quorate_model::Feature;
 use quorate_model::time::Probation;
 use quorate_model::{LEVEL_MAX, NodeId, Pid};
 use quorate_protocols::mesh;
@@ -71,7 +72,7 @@ fn bounds() -> Bounds {
 fn run(kind: Kind, node_count: u32, healthy: &[u32], mut plan: Plan, code: Code, seed: u64) -> Seen {
     let asks_at: Vec<_> = (0..ASK_COUNT).map(|at| Duration::from_secs(1) + ASKED_EVERY * at).collect();
     plan.asks_at = vec![asks_at; healthy.len()];
-    let links = if code.level >= mesh::LEVEL { Linking::Mesh(code.mesh) } else { Linking::Direct };
+    let links = if Feature::Mesh.is_on(code.level) { Linking::Mesh(code.mesh) } else { Linking::Direct };
     // Each list has a few items, so that judging the history stays cheap.
     let wishes = |node: u32| (0..ASK_COUNT).map(move |at| (at / 8, (at % 4 < 3).then_some(at * 8 + node)));
     let (changes, outs) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
@@ -194,7 +195,7 @@ fn a_rule_without_which_an_election_is_late_is_found() {
 
 #[test]
 fn the_previous_release_refutes_the_claim() {
-    let previous = Code { level: mesh::LEVEL - 1, ..TODAY };
+    let previous = Code { level: Feature::Mesh.level() - 1, ..TODAY };
     for (kind, ailment) in [
         (Kind::Chain, Ailment::SomeLinks),
         (Kind::Chain, LOSES_LARGE),

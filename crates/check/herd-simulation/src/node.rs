@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use quorate_checker::simulate::Draw;
 use quorate_herd::time::{sleep, timeout};
 use quorate_herd::{Cluster, Error, FIRST_SHARD, Herd, Invocation, Store};
+use quorate_model::Feature;
 use quorate_states_language::execution::{CallFailure, Execution};
 use quorate_states_language::time::Millis;
 use quorate_stepfunctions::{Api, Caller, Exception, Need};
@@ -28,7 +29,7 @@ pub const EPOCH_MS: Millis = 1_800_000_000_000;
 /// How far clocks differ while none has jumped.
 const SKEW_MS_MAX: u64 = 50;
 /// The last feature level at which records have their first version.
-const OLD_LEVEL: u32 = 6;
+const OLD_LEVEL: u32 = Feature::SecondExecutions.level() - 1;
 const RETENTION: Duration = Duration::from_secs(90 * 86_400);
 const STOP_GRACE: Duration = Duration::from_secs(25);
 /// How late a node hears of a new store, in milliseconds.

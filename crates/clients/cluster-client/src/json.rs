@@ -14,9 +14,6 @@ use serde_json::Value;
 use crate::error::Detail;
 use crate::{Cluster, Error, ErrorKind};
 
-/// How each release ends its refusal of a path that it lacks. Earlier releases have no other mark for that.
-const NO_SUCH_PATH: &str = "`GET /v1/openapi.json` says what there is";
-
 /// Whether a request may be sent to another node when the first one may have done it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Repeat {
@@ -140,7 +137,7 @@ impl Cluster {
 
     /// Calls the Step Functions API. `operation` is such as `StartExecution`, or `Quorate.PutSchedule` for one of our own. A node may take
     /// `wait` beyond the timeout. While a node answers that the cluster is not ready, this goes on until the timeout.
-    /// With a `route`, only a node that does not have that route gets the call itself.
+    /// With a `route`, the node gets that request in place of the call.
     ///
     /// # Errors
     /// When no node serves the call. A refusal has an [`Error::exception`].
@@ -189,31 +186,11 @@ impl Cluster {
         route: Option<&Route>,
         patience: Duration,
     ) -> Result<Response<Bytes>, AskError> {
-        if let Some(route @ Route { method, path, body }) = route
-            && self.may_have(endpoint, route).await?
-        {
-            let answer = self.connections.ask(endpoint, method, path, body.clone(), patience).await?;
-            let has_exception =
-                || serde_json::from_slice::<Value>(answer.body()).is_ok_and(|it| it["exception"].is_string());
-            if answer.status() != StatusCode::NOT_FOUND || has_exception() {
-                return Ok(answer);
+        match route {
+            Some(Route { method, path, body }) => {
+                self.connections.ask(endpoint, method, path, body.clone(), patience).await
             }
-        }
-        self.connections.ask_aws(endpoint, operation, body, patience).await
-    }
-
-    /// A node that lacks a route answers without reading the body, and closes the connection. The client would then see a broken
-    /// connection, and not know that nothing was done. So a request without a body asks first.
-    async fn may_have(&self, endpoint: &str, route: &Route) -> Result<bool, AskError> {
-        if route.body.is_empty() {
-            return Ok(true);
-        }
-        match self.connections.ask(endpoint, &Method::OPTIONS, &route.path, Bytes::new(), self.timeout()).await {
-            Ok(answer) => Ok(answer.status() != StatusCode::NOT_FOUND),
-            // The request itself has not been sent.
-            Err(AskError::Late) => Err(AskError::Silent),
-            Err(AskError::Broken(why)) => Err(AskError::Connect(std::io::Error::other(why))),
-            Err(error) => Err(error),
+            None => self.connections.ask_aws(endpoint, operation, body, patience).await,
         }
     }
 }
@@ -249,10 +226,7 @@ fn judge_step_functions(answer: &Response<Bytes>) -> AwsAnswer {
 pub(crate) fn refusal(answer: &Response<Bytes>) -> Error {
     let text = error_in(answer.body());
     let detail = match answer.status() {
-        StatusCode::METHOD_NOT_ALLOWED => Detail::UnknownRoute,
-        StatusCode::NOT_FOUND if text.ends_with(NO_SUCH_PATH) || !answer.body().starts_with(b"{") => {
-            Detail::UnknownRoute
-        }
+        StatusCode::NOT_FOUND if !answer.body().starts_with(b"{") => Detail::UnknownRoute,
         status => Detail::Http(status),
     };
     Error::new(kind_of(answer.status()), text).with(detail)

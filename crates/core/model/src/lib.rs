@@ -18,7 +18,7 @@ pub mod quorum;
 pub mod time;
 
 pub use codec::{DecodeError, Reader, Wire, decode_count};
-pub use level::LEVEL_MAX;
+pub use level::{Feature, LEVEL_MAX};
 pub use machine::Machine;
 pub use outbox::{AlarmChange, Outbox};
 pub use pid::{NodeId, Pid, Service};

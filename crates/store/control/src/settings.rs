@@ -7,7 +7,7 @@
 //! |--------|------------|
 //! | an operator's command | [`Change::Set`] |
 //! | the files of the nodes | [`Change::Report`]: the value that most of the files which name the setting have; a tie changes nothing |
-//! | this node's own file | a restart; this decides only below [`LEVEL`], and until the node has reported |
+//! | this node's own file | a restart; this decides only below [`Feature::ClusterSettings`], and until the node has reported |
 //!
 //! A value from the files stays when the nodes that named it leave, and goes when the last of them takes it out of its file.
 //!
@@ -17,12 +17,9 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use core::time::Duration;
 
+use quorate_model::Feature;
 use quorate_model::{NodeId, wire_enum, wire_struct};
 
-/// The feature level from which the cluster holds settings.
-pub const LEVEL: u32 = 5;
-/// The feature level from which there are rates of requests, and settings for users.
-pub const TENANTS_LEVEL: u32 = 13;
 /// The most values from one source: four for each of the 1,024 keyspaces that a cluster may have.
 pub const VALUES_LEN_MAX: usize = 4_096;
 
@@ -43,7 +40,7 @@ pub enum Setting {
     FailoverMin,
     /// How long an execution of a workflow is kept after its end.
     WorkflowRetention,
-    /// How many requests a second each node takes. From [`TENANTS_LEVEL`] on.
+    /// How many requests a second each node takes. From [`Feature::Tenants`] on.
     Rate,
     /// Whether the writes of a chain wait for its distant members too. From feature level 15 on.
     WaitForDistant,
@@ -56,7 +53,7 @@ pub enum Scope {
     Cluster,
     /// The keyspace with this name.
     Keyspace(String),
-    /// The user with this name. From [`TENANTS_LEVEL`] on.
+    /// The user with this name. From [`Feature::Tenants`] on.
     User(String),
 }
 
@@ -150,10 +147,10 @@ impl Key {
     #[must_use]
     pub fn level(&self) -> u32 {
         match self.setting {
-            Setting::WaitForDistant => quorate_protocols::mesh::LEVEL,
-            Setting::Rate => TENANTS_LEVEL,
-            _ if self.user().is_some() => TENANTS_LEVEL,
-            _ => LEVEL,
+            Setting::WaitForDistant => Feature::Mesh.level(),
+            Setting::Rate => Feature::Tenants.level(),
+            _ if self.user().is_some() => Feature::Tenants.level(),
+            _ => Feature::ClusterSettings.level(),
         }
     }
 }

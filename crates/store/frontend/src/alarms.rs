@@ -12,8 +12,8 @@ use futures_util::future::join_all;
 use quorate_kv::{Alarm, Revision};
 
 use crate::cluster::Topology;
-use crate::error::{Error, Pending};
-use crate::request::{Call, Maintenance, Request, typed};
+use crate::error::Pending;
+use crate::request::{Maintenance, Request};
 use crate::route::Router;
 
 /// How long a keyspace other than the default one may take to list its alarms: a new connection, a request and a read, at round trips
@@ -72,7 +72,7 @@ impl Alarms {
             }
             for (number, alarm) in self.corrupt_keyspaces().await {
                 if is_wanted(&alarm) {
-                    lowered.extend(self.request_alarms(Request::LowerAlarm(number, alarm)).await?);
+                    lowered.extend(self.router.ask::<Vec<Alarm>>(Request::LowerAlarm(number, alarm)).await?);
                 }
             }
             Ok((revision, lowered.into_iter().collect()))
@@ -85,19 +85,14 @@ impl Alarms {
         let mut awake: Vec<u32> = state.keyspaces.keys().copied().collect();
         awake.retain(|number| !state.sleeps(*number) && self.topology.mounts.is_on_log(*number));
         let lists = awake.into_iter().map(|number| async move {
-            match tokio::time::timeout(LIST_TIMEOUT, self.request_alarms(Request::CorruptAlarms(number))).await {
+            match tokio::time::timeout(LIST_TIMEOUT, self.router.ask::<Vec<Alarm>>(Request::CorruptAlarms(number)))
+                .await
+            {
                 Ok(Ok(alarms)) => alarms.into_iter().map(|alarm| (number, alarm)).collect(),
                 Ok(Err(_)) | Err(_) => Vec::new(),
             }
         });
         join_all(lists).await.concat()
-    }
-
-    async fn request_alarms(&self, request: Request) -> Result<Vec<Alarm>, Error> {
-        if self.topology.may_have_previous_release() {
-            return typed(self.router.local.answer(&Call::of_node(), &request).await?); // the port for clients has no such request
-        }
-        self.router.ask(request).await
     }
 
     fn ask_default(&self, request: Maintenance) -> Pending<'_, (Revision, Vec<Alarm>)> {

@@ -100,7 +100,7 @@ impl Observer<'_> {
     async fn observe_at_members(&mut self, call: &Call, name: &Bytes) -> Result<(), Error> {
         let Elections { topology, peers, .. } = self.elections;
         let number = topology.number_of(&Span::prefix(queue_of(name)))?;
-        let call = Call { forwarded_for: topology.forwarded_for(number), ..call.clone() };
+        let call = Call { forwarded_for: Some(number), ..call.clone() };
         let mut was_answered = true;
         while std::mem::take(&mut was_answered) {
             for peer in topology.others_with(number) {

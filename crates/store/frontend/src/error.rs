@@ -86,14 +86,6 @@ macro_rules! table {
                 /// When it admits the next request; at most a second from now.
                 wait_ms: u32,
             },
-            /// An error from a node of the previous release for which this release has no variant.
-            #[error("{text}")]
-            Other {
-                /// Its gRPC code.
-                code: u32,
-                /// Its text.
-                text: String,
-            },
         }
 
         impl Error {
@@ -157,8 +149,9 @@ table! {
     LogFull: "no room for writes: a member's disk or log is full, or a member is behind; the members' logs say which";
     /// The keys were moved to another keyspace a moment ago, and this node has yet to learn which one.
     KeysMoved: "the keys are in another keyspace by now: ask again";
-    /// The request has metadata that only nodes of the previous release send, and the cluster has no such node.
-    NodesOnly: "nodes forward requests on their own port: nothing was done; send none of their metadata";
+    /// A node has forwarded the request to the port for clients, or has forwarded it although it was removed.
+    NodesOnly: "nodes forward requests on their own port: nothing was done; if a node of 0.2.0 sent this, take `feature_level_max` out of the \
+         configurations";
     /// The request needs a feature level that the cluster has not reached.
     NotUpgraded: "the cluster's feature level is too low for this: upgrade all nodes, and take `feature_level_max` out of their configurations";
     /// An operation id is empty or too long.
@@ -286,7 +279,7 @@ wire_enum! { Error, "error",
     32 => ElectionNoLeader, 33 => ElectionNotLeader, 34 => ShardsHaveNoRevision, 35 => ShardsTakeNoId,
     36 => WatchMoved, 37 => DuplicateWatchId, 38 => EmptyWatch, 39 => ReshardedByAnother, 40 => UnexpectedReply,
     41 => SeveralKeyspaces(one, other), 42 => SeveralShards(name), 43 => Unsupported { name, kind, can, others },
-    44 => OperationIdsUnsupported { name, kind }, 45 => Deadlock(names), 46 => Other { code, text },
+    44 => OperationIdsUnsupported { name, kind }, 45 => Deadlock(names),
     47 => NodesOnly, 50 => NotUpgraded,
     60 => Users(refusal), 61 => NodeSilent(node), 62 => NoCredentials, 63 => InvalidToken, 64 => OldToken,
     65 => InvalidSignature, 66 => PermissionDenied, 67 => AuthNotEnabled, 68 => AuthFailed, 69 => NoPassword,

@@ -21,7 +21,7 @@ use crate::journals::Journals;
 use crate::keys::Keys;
 use crate::limits::Limits;
 use crate::local::Local;
-use crate::peers::{ClientPorts, Peers, Term};
+use crate::peers::{Peers, Term};
 use crate::removal::Removals;
 use crate::resharder::Resharder;
 use crate::route::Router;
@@ -115,8 +115,6 @@ pub struct NodeParts {
     pub tenants: Arc<Tenants>,
     /// Reaches the node ports of other nodes.
     pub exchange: Option<Exchange<Message>>,
-    /// Reaches their client ports.
-    pub client_ports: Option<Arc<dyn ClientPorts>>,
     /// Whether the node was told to stop.
     pub stop: Stop,
 }
@@ -125,7 +123,7 @@ impl Frontend {
     /// The frontend of one gateway thread, for the node whose default keyspace is `keyspace`. All frontends of a process share `metrics`.
     #[must_use]
     pub fn new(keyspace: Keyspace, cluster: Cluster, limits: Limits, metrics: Arc<Metrics>, node: NodeParts) -> Self {
-        let NodeParts { config, schedule, mounts, membership, auth, tenants, exchange, client_ports, stop } = node;
+        let NodeParts { config, schedule, mounts, membership, auth, tenants, exchange, stop } = node;
         let topology = Arc::new(Topology {
             keyspace: keyspace.clone(),
             mounts: mounts.clone(),
@@ -136,7 +134,7 @@ impl Frontend {
             has_caught_up: false.into(),
         });
         let leader = Arc::new(LeaderStatus::new(topology.clone(), metrics.clone()));
-        let peers = Arc::new(Peers::new(topology.clone(), exchange, client_ports));
+        let peers = Arc::new(Peers::new(topology.clone(), exchange));
         let stores = Arc::new(Stores::new(topology.clone(), metrics.clone(), limits.reads_by_key));
         let local = Local {
             stores: stores.clone(),
@@ -197,7 +195,7 @@ impl Frontend {
             removals: Removals { topology: topology.clone(), peers: peers.clone() },
             resharder: Resharder { topology: topology.clone(), router: router.clone() },
             journals: Journals::new(topology.clone(), peers.clone()),
-            survey: Survey { topology: topology.clone(), peers: peers.clone() },
+            survey: Survey { peers: peers.clone() },
             term: Term::new(topology.clone(), peers.clone()),
             keyspace,
             mounts,

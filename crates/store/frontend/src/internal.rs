@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures_util::future::BoxFuture;
-use quorate_control::swami::{self, Answer, INTERNAL_LEVEL, NewKeyspace, Replication};
+use quorate_control::swami::{self, Answer, NewKeyspace, Replication};
 use quorate_kv::{Command, Done, Event, Revision, Span, Txn, TxnDone};
+use quorate_model::Feature;
 
 use crate::cluster::{REROUTE_INTERVAL, Topology};
 use crate::error::{Error, Pending};
@@ -45,7 +46,7 @@ impl Internals {
             if let Some(internal) = self.existing(name) {
                 return Ok(internal);
             }
-            if !self.topology.reaches_level(INTERNAL_LEVEL).await {
+            if !self.topology.reaches(Feature::Workflows).await {
                 return Err(Error::NotUpgraded);
             }
             let state = self.topology.state();

@@ -71,13 +71,13 @@ pub use keys::Keys;
 pub use limits::{AnswerSender, Answers, Limits, MemoryPermit, http2, offload, offload_message};
 pub use removal::{RemovalError, Removals};
 pub use request::{
-    BROWSE_LEVEL, BranchRequest, Call, Checksum, Connection, Events, Fits, Granted, History, HistoryRequest,
-    InternalRequest, LeaderEvent, LeasedRequest, Listener, Listing, LockQueue, LockQueues, LockRequest, Maintenance,
-    Name, Names, NamesRequest, Pages, RangeReply, RangeRequest, Reply, Request, ReshardRequest, Selection, Shard,
-    StreamedRange, TurnRequest, TxnReply, VersionsFound, VersionsReply, VersionsRequest, WatchAnswer, WatchEnd,
-    WatchRequest, WatchSpec, WholeRange, are_slow_to_encode, spans_of, typed,
+    BranchRequest, Call, Checksum, Connection, Events, Fits, Granted, History, HistoryRequest, InternalRequest,
+    LeaderEvent, LeasedRequest, Listener, Listing, LockQueue, LockQueues, LockRequest, Maintenance, Name, Names,
+    NamesRequest, Pages, RangeReply, RangeRequest, Reply, Request, ReshardRequest, Selection, Shard, StreamedRange,
+    TurnRequest, TxnReply, VersionsFound, VersionsReply, VersionsRequest, WatchAnswer, WatchEnd, WatchRequest,
+    WatchSpec, WholeRange, are_slow_to_encode, spans_of, typed,
 };
-pub use resharder::{RESHARD_BYTES_MAX, Resharder};
+pub use resharder::Resharder;
 pub use serve::serve_nodes;
 pub use stop::{LINGER, Stop};
 pub use stores::{Store, Stores, after, message_bytes};

@@ -17,8 +17,6 @@ use crate::cluster::Topology;
 use crate::error::Pending;
 use crate::peers::Peers;
 
-/// From this feature level on, all nodes answer when they are told a term.
-const ASKING_LEVEL: u32 = 5;
 /// How long a node may take to answer. It covers a new connection and a request at round trips of 300 ms.
 const ANSWER_WITHIN: Duration = Duration::from_millis(1_500);
 /// The pause before a node is asked again whose connection is not open yet.
@@ -80,9 +78,6 @@ impl Removals {
     async fn is_up(&self, node: NodeId) -> bool {
         if node == self.topology.me() {
             return true;
-        }
-        if self.topology.level() < ASKING_LEVEL {
-            return !self.topology.is_silent(node) && !self.topology.down().contains(&node);
         }
         let answers = async {
             while self.peers.exchange_terms(node, self.topology.keyspace.term()).await.is_none() {

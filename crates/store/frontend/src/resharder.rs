@@ -22,7 +22,7 @@ use crate::route::Router;
 
 /// How much larger than a client's request a resharder's request may be: by one value, and by the remembered answer to
 /// a command with an operation id.
-pub const RESHARD_BYTES_MAX: usize = 4 << 20;
+pub(crate) const RESHARD_BYTES_MAX: usize = 4 << 20;
 /// The pause before the resharder checks again whether there are keys to move, or repeats a step that failed.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 

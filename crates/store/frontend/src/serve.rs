@@ -69,7 +69,6 @@ async fn serve_connection(
         let (frontend, is_peer) = (frontend.clone(), exchange.is_peer(node));
         let respondent = respondent.clone();
         async move {
-            // Without TLS, a removed node asks again at the port for clients, as soon as it has heard of its removal.
             let answered = if is_peer {
                 answer(frontend, respondent, request).await
             } else {

@@ -14,26 +14,19 @@ use futures_util::future::BoxFuture;
 use quorate_model::NodeId;
 use tokio::time::timeout;
 
-use crate::cluster::Topology;
 use crate::peers::Peers;
-
-/// From this feature level on, all nodes answer questions.
-const LEVEL: u32 = 9;
 
 /// Answers the question with this name for another node, or says why it cannot.
 pub type Respondent = Arc<dyn Fn(String, Bytes) -> BoxFuture<'static, Result<Bytes, String>> + Send + Sync>;
 
 /// See the module.
 pub struct Survey {
-    pub(crate) topology: Arc<Topology>,
     pub(crate) peers: Arc<Peers>,
 }
 
 /// Why a node gave no answer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Unanswered {
-    /// The node was not asked, because some nodes may still run an earlier release.
-    Upgrading,
     /// There is no connection to the node, or it broke.
     Unreachable,
     /// The answer did not come within this time.
@@ -55,9 +48,6 @@ impl Survey {
         within: Duration,
     ) -> BoxFuture<'_, Result<Bytes, Unanswered>> {
         Box::pin(async move {
-            if self.topology.level() < LEVEL {
-                return Err(Unanswered::Upgrading);
-            }
             match timeout(within, self.peers.survey(node, name, question)).await {
                 Ok(Some(answer)) => answer.map_err(Unanswered::Refused),
                 Ok(None) => Err(Unanswered::Unreachable),
@@ -70,7 +60,6 @@ impl Survey {
 impl fmt::Display for Unanswered {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Upgrading => write!(formatter, "it is not asked before the cluster has feature level {LEVEL}"),
             Self::Unreachable => formatter.write_str("it cannot be reached"),
             Self::Late(within) => write!(formatter, "it did not answer within {within:?}"),
             Self::Refused(why) => formatter.write_str(why),

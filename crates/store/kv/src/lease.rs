@@ -10,13 +10,13 @@
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use quorate_model::Feature;
 use quorate_model::Wire;
 
 use super::budget::{PAGES_AT_ONCE, pages};
 use super::command::{LeaseId, Refused, Revision, Span};
 use super::layout::{self, Bounds, LEASED_HEAD_BYTES, Place};
 use super::mvcc::Step;
-use super::range_tombstone::LEASES_LEVEL;
 use super::table::{Table, decoded};
 use super::view::View;
 
@@ -139,7 +139,11 @@ impl<T: Table> View<T> {
     /// Ends a lease and deletes its keys, in their order, at one revision. Returns how many it buried at once.
     pub(crate) fn revoke(&mut self, id: LeaseId) -> Result<u32, Refused> {
         let term = self.table.get(&layout::lease(id)).ok_or(Refused::LeaseNotFound)?;
-        let written = if self.level() >= LEASES_LEVEL { self.delete_together(id) } else { self.delete_one_by_one(id) };
+        let written = if Feature::LeaseTombstones.is_on(self.level()) {
+            self.delete_together(id)
+        } else {
+            self.delete_one_by_one(id)
+        };
         self.table.remove(&layout::lease(id));
         self.meta.bytes -= (layout::lease(id).len() + term.len()) as u64;
         self.meta.leases -= 1;

@@ -17,6 +17,7 @@ use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
 use bytes::Bytes;
+use quorate_model::Feature;
 
 use super::budget::Budget;
 use super::command::{Delete, KeyValue, LeaseId, Put, Revision, Span};
@@ -151,7 +152,7 @@ impl<'a, T: Table> Step<'a, T> {
             }
             let place = self.next_place();
             self.view.erase(place, &delete.span, count);
-            if self.view.level() >= 3 {
+            if Feature::EtcdIndexes.is_on(self.view.level()) {
                 // Later changes of this revision get the indexes that they have in etcd, which `HashKV` covers.
                 let end = u32::try_from(u64::from(place.index) + count);
                 self.changes = end.expect("a store holds fewer than 2^32 keys");

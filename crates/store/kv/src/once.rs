@@ -21,6 +21,7 @@
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use quorate_model::Feature;
 use quorate_model::Wire;
 use quorate_model::hash::KeyHash;
 use xxhash_rust::xxh3::xxh3_64;
@@ -195,7 +196,7 @@ impl<T: Table> Kv<T> {
             return self.refuse(Refused::WrongId);
         }
         let before = self.view.clone();
-        let cost_max = if self.view.level() >= 1 { APPLIED_COST_MAX } else { usize::MAX };
+        let cost_max = if Feature::BoundedCommands.is_on(self.view.level()) { APPLIED_COST_MAX } else { usize::MAX };
         let mut budget = Budget::replicated(cost_max, ANSWER_BYTES_MAX);
         let answer = self.answer(index, command, &mut budget);
         if answer.outcome.is_err() {

@@ -20,6 +20,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use quorate_model::Feature;
 use quorate_model::Wire as _;
 
 use super::budget::{APPLIED_COST_MAX, Budget};
@@ -30,8 +31,6 @@ use super::table::{Table, decoded};
 use super::view::View;
 use super::{check, layout};
 
-/// The feature level from which stores prepare branches.
-pub const LEVEL: u32 = 4;
 /// How many branches may be prepared in one store. Further ones wait.
 pub const BRANCHES_MAX: usize = 256;
 /// How many conditions and operations all prepared branches of a store may have together.
@@ -230,7 +229,7 @@ impl<T: Table> View<T> {
 
     /// Prepares a branch that nothing holds up. If its operation id is known, returns the first answer instead.
     pub(crate) fn prepare(&mut self, branch: &Branch) -> Result<Done, Refused> {
-        if self.level() < LEVEL {
+        if !Feature::TwoPhaseCommit.is_on(self.level()) {
             return Err(Refused::Early);
         }
         if let Some(shared) = &branch.id

@@ -29,6 +29,7 @@ use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
 use bytes::Bytes;
+use quorate_model::Feature;
 use quorate_model::Wire as _;
 
 use super::budget::{PAGES_AT_ONCE, pages};
@@ -48,8 +49,6 @@ const SPANS_MAX: usize = 256;
 /// How many keys are read at once to be buried.
 const PIECE_LEN: u32 = 1_000;
 
-/// The feature level from which the keys of a lease share one place, and any span with many keys or bytes gets a range tombstone.
-pub(crate) const LEASES_LEVEL: u32 = 5;
 /// To read a fresh key of a gap is worth passing the marks of about this many buried keys.
 const BURIED_PER_FRESH: u64 = if cfg!(test) { 1 } else { 64 };
 /// How many gaps are kept when all their keys are buried.
@@ -223,13 +222,14 @@ impl<T: Table> View<T> {
     /// How many keys the span has, if they are too many to be buried at once by a step that has made `changes` already.
     pub(crate) fn many(&self, span: &Span, changes: u32) -> Option<u64> {
         // A sweep deletes the keys that belong to other shards.
-        let level_min = if self.visible_share().is_none() { 1 } else { LEASES_LEVEL };
-        if matches!(span, Span::Key(_)) || self.level() < level_min {
+        let needed = if self.visible_share().is_none() { Feature::RangeTombstones } else { Feature::LeaseTombstones };
+        if matches!(span, Span::Key(_)) || !needed.is_on(self.level()) {
             return None;
         }
         let count = self.count_stored(span);
         let are_many = count >= LATER_KEYS_MIN && count + u64::from(changes) >= KEYS_MIN;
-        (are_many || (self.level() >= LEASES_LEVEL && count > 1 && self.has_large_values(span))).then_some(count)
+        (are_many || (Feature::LeaseTombstones.is_on(self.level()) && count > 1 && self.has_large_values(span)))
+            .then_some(count)
     }
 
     /// Whether the values of the span are too large to be read at once.

@@ -18,6 +18,7 @@ use super::mvcc::Step;
 use super::range::When;
 use super::table::Table;
 use super::view::View;
+use quorate_model::Feature;
 
 impl Txn {
     /// Whether no branch writes.
@@ -55,7 +56,7 @@ impl<T: Table> View<T> {
     pub(crate) fn txn(&mut self, txn: &Txn, budget: &mut Budget) -> Result<(TxnDone, u32), Refused> {
         let mut path = Vec::new();
         // The conditions decide what is written, so all members must give up at the same point.
-        let is_bounded = self.level() >= 1;
+        let is_bounded = Feature::BoundedCommands.is_on(self.level());
         let mut compared =
             if is_bounded { Budget::replicated(APPLIED_COST_MAX, usize::MAX) } else { Budget::unlimited() };
         self.choose(txn, &mut path, &mut compared);

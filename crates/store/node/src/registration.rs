@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 
 use quorate_control::swami::trust::TrustCommand;
 use quorate_control::swami::{self, Addresses, Answer, Command, Query, Registered, State};
+use quorate_model::Feature;
 use quorate_model::NodeId;
 use quorate_protocols::paxos::log::{Outcome, Request};
 use quorate_runtime::clock;
@@ -149,7 +150,7 @@ impl Registrar<'_> {
             cluster: self.cluster.to_owned(),
             keyed: self.keyed,
             has_tls: self.has_tls,
-            has_settings: before.level >= quorate_control::settings::LEVEL,
+            has_settings: Feature::ClusterSettings.is_on(before.level),
             nodes: others.chain([itself]).collect(),
             system: cluster.system.iter().map(|node| node.0).collect(),
             chain: members.iter().map(|node| node.0).collect(),

@@ -20,22 +20,18 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use quorate_control::swami::Addresses;
-use quorate_http_client::grpc::Dialer;
 use quorate_model::NodeId;
 use quorate_runtime::clock;
 use quorate_runtime::host::StartError;
-use quorate_runtime::net::{AskError, Security};
+use quorate_runtime::net::Security;
 use quorate_runtime::wal::OpenError;
 use quorate_storage::StoreError;
 
 use crate::bootstrap::known_cluster;
 use crate::config::Config;
 use crate::question::Question;
-use quorate_etcd_messages::etcdserverpb::RangeRequest;
-use quorate_etcd_messages::etcdserverpb::kv_client::KvClient;
 
 /// Part of the names of files and folders that were set aside.
 const DAMAGED: &str = "damaged";
@@ -157,27 +153,11 @@ fn others(config: &Config) -> BTreeSet<(NodeId, Addresses)> {
 /// Whether another node of the cluster answers a read of this range of keys, which is written as in etcd's API.
 pub async fn any_answers(config: &Config, security: &Security, key: &[u8], range_end: &[u8]) -> bool {
     let question = Question::Serves { key: key.to_vec(), range_end: range_end.to_vec() };
-    for (node, Addresses { peer, client }) in others(config) {
-        let answers = match tokio::time::timeout(ANSWER_TIMEOUT, question.ask(config, security, node, &peer)).await {
-            Ok(Ok(answers)) => answers,
-            Ok(Err(AskError::EarlierRelease)) => {
-                answers_by_client_port(config, &client, key, range_end).await == Some(true)
-            }
-            _ => false, // without a clear yes, the damaged files stay where they are
-        };
-        if answers {
+    for (node, Addresses { peer, .. }) in others(config) {
+        // Without a clear yes, the damaged files stay where they are.
+        if let Ok(Ok(true)) = tokio::time::timeout(ANSWER_TIMEOUT, question.ask(config, security, node, &peer)).await {
             return true;
         }
     }
     false
-}
-
-/// Asks a node of the previous release.
-async fn answers_by_client_port(config: &Config, address: &str, key: &[u8], range_end: &[u8]) -> Option<bool> {
-    let dialer = Dialer::new(address, None, ANSWER_TIMEOUT).ok()?.answer_timeout(ANSWER_TIMEOUT);
-    let channel = dialer.connect().await.ok()?;
-    let (key, range_end) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(range_end));
-    let range = RangeRequest { key, range_end, limit: 1, ..Default::default() };
-    let header = KvClient::new(channel).range(range).await.ok()?.into_inner().header?;
-    Some(header.cluster_id == config.cluster_id())
 }

@@ -8,9 +8,10 @@ use std::fmt;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use quorate_control::settings::{Change, Key, LEVEL, Setting, Settings, Source, Values};
+use quorate_control::settings::{Change, Key, Setting, Settings, Source, Values};
 use quorate_control::swami::{Command, State, called};
 use quorate_metrics::Page;
+use quorate_model::Feature;
 use quorate_model::NodeId;
 use quorate_protocols::paxos::log::Request;
 use serde::{Deserialize, Serialize};
@@ -110,7 +111,7 @@ impl Overview {
             }
         };
         Self {
-            is_shared: state.level >= LEVEL,
+            is_shared: Feature::ClusterSettings.is_on(state.level),
             settings: keys.into_iter().map(row).collect(),
             differences: differences(state),
         }

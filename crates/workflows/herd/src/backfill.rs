@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_kv::Range;
+use quorate_model::Feature;
 
 use crate::layout::{self, Id};
-use crate::record::THIRD_VERSION_LEVEL;
 use crate::store::Shard;
 use crate::stream::first_of;
 use crate::time::{Instant, sleep};
@@ -57,7 +57,7 @@ impl Herd {
     /// One execution that fails does not keep the others from their indexes.
     pub(crate) async fn backfill(&self, shard: &Shard) -> Result<Round, Error> {
         let (mut span, mut round) = (layout::unindexed_summaries(), Round::default());
-        if self.0.cluster.level() < THIRD_VERSION_LEVEL {
+        if !Feature::ThirdExecutions.is_on(self.0.cluster.level()) {
             return Ok(round);
         }
         loop {

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use quorate_model::Feature;
 use quorate_states_language::definition::{Pattern, Resource};
 use quorate_states_language::execution::{Call, CallFailure, Callee, JOB_PREFIX, Start, TaskId, UNSUPPORTED};
 use serde_json::{Value, json};
@@ -21,8 +22,6 @@ use crate::{BACKOFF, Error, Herd, Invocation, LockHolder, Program, lock};
 
 /// How long a runner or a call pauses after it broke.
 pub(crate) const BROKEN_PAUSE: Duration = Duration::from_secs(30);
-/// The feature level from which every node can tell the handle of a job from the ARN of a child.
-const JOBS_LEVEL: u32 = 10;
 
 /// What the calls of an execution know of it.
 pub(crate) struct Caller {
@@ -101,12 +100,11 @@ impl Herd {
         if !is_sync || Callee::of(resource) != Callee::Aws {
             return Ok(());
         }
-        let level = self.wait_for_level(JOBS_LEVEL).await;
-        if level >= JOBS_LEVEL {
+        let level = self.wait_for_level(Feature::Jobs.level()).await;
+        if Feature::Jobs.is_on(level) {
             return Ok(());
         }
-        let cause =
-            format!("a `.sync` job needs feature level {JOBS_LEVEL}, and the cluster is at {level}: upgrade all nodes");
+        let cause = format!("a `.sync` job needs {}, and the cluster is at {level}: upgrade all nodes", Feature::Jobs);
         Err(CallFailure::new(UNSUPPORTED, cause))
     }
 

@@ -31,14 +31,13 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use quorate_kv::{Compare, Comparison, KeyValue, Range, Revision, Span};
+use quorate_model::Feature;
 
 use crate::layout::{self, Id, Mark};
 use crate::store::{Shard, put, shard_name, unsent, written};
 use crate::time::{Instant, sleep};
 use crate::{BACKOFF, Error, Herd, Record, SHARD_COUNT_MAX};
 
-/// The feature level from which every node heeds fences.
-const GROWTH_LEVEL: u32 = 10;
 /// How long new shards are asked until they answer. The command line and the console wait longer.
 const FOUNDING_TIME_MAX: Duration = Duration::from_secs(45);
 /// How often the head of a shard with strays looks whether they have expired.
@@ -70,10 +69,11 @@ impl Herd {
         if count == present {
             return Ok(());
         }
-        let level = self.wait_for_level(GROWTH_LEVEL).await;
-        if level < GROWTH_LEVEL {
+        let level = self.wait_for_level(Feature::MoreShards.level()).await;
+        if !Feature::MoreShards.is_on(level) {
             return Err(Error::Refused(format!(
-                "more shards need feature level {GROWTH_LEVEL}, and the cluster is at {level}: upgrade all nodes"
+                "more shards need {}, and the cluster is at {level}: upgrade all nodes",
+                Feature::MoreShards
             )));
         }
         // One after the other, which is the order that snapshots rely on.

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use quorate_kv::{KeyValue, Op, Revision};
+use quorate_model::Feature;
 use quorate_model::{DecodeError, Reader, Wire};
 use quorate_states_language::execution::{
     Description, Event, Execution, PartId, Parts, Start, Status, TaskId, Version,
@@ -17,13 +18,6 @@ use crate::{Error, Summary};
 
 /// A page of events ends after so many bytes.
 const PAGE_BYTES: usize = 64 << 10;
-
-/// The feature level from which records have [`Version::SECOND`].
-const SECOND_VERSION_LEVEL: u32 = 7;
-/// The feature level from which records have [`Version::THIRD`].
-pub(crate) const THIRD_VERSION_LEVEL: u32 = 10;
-/// The feature level from which records have [`Version::FOURTH`].
-pub(crate) const FOURTH_VERSION_LEVEL: u32 = 15;
 
 /// An execution as it is stored. A node refuses a record of a later version, since its next step would drop what it does not know.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -159,19 +153,21 @@ impl Record {
 
     /// The newest version that all nodes of a cluster at this feature level can read.
     pub(crate) fn version_at(level: u32) -> Version {
-        match level {
-            FOURTH_VERSION_LEVEL.. => Version::FOURTH,
-            THIRD_VERSION_LEVEL.. => Version::THIRD,
-            SECOND_VERSION_LEVEL.. => Version::SECOND,
-            _ => Version::FIRST,
-        }
+        let versions = [
+            (Feature::FourthExecutions, Version::FOURTH),
+            (Feature::ThirdExecutions, Version::THIRD),
+            (Feature::SecondExecutions, Version::SECOND),
+        ];
+        let newest = versions.into_iter().find(|(feature, _)| feature.is_on(level));
+        newest.map_or(Version::FIRST, |(_, version)| version)
     }
 
     /// The version of a new record. An earlier release refuses a record with mocks, where it would drop them and make real calls.
     pub(crate) fn version_for(start: &Start, level: u32) -> Result<Version, Error> {
-        if start.mocks.is_some() && level < THIRD_VERSION_LEVEL {
+        if start.mocks.is_some() && !Feature::ThirdExecutions.is_on(level) {
             return Err(Error::Unavailable(format!(
-                "a test case needs feature level {THIRD_VERSION_LEVEL}, and the cluster is at {level}: upgrade all nodes"
+                "a test case needs {}, and the cluster is at {level}: upgrade all nodes",
+                Feature::ThirdExecutions
             )));
         }
         Ok(Self::version_at(level))

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use quorate_kv::{Compare, Comparison, Op, Revision, Span};
+use quorate_model::Feature;
 use quorate_states_language::definition::Definition;
 use quorate_states_language::execution::{Call, Execution, Input, Needs, Refusal, SKIP, Start, Status, Step, Version};
 use quorate_states_language::mock_file::TEST_CASE_BYTES_MAX;
@@ -18,7 +19,6 @@ use crate::layout::{self, Id};
 use crate::placement::Place;
 use crate::program::Parsed;
 use crate::record::Agenda;
-use crate::record::{FOURTH_VERSION_LEVEL, THIRD_VERSION_LEVEL};
 use crate::store::{Shard, is_at, put, written};
 use crate::time::sleep;
 use crate::{Error, Herd, Invocation, Program, Record, lock};
@@ -160,7 +160,7 @@ impl Herd {
 
     /// The version of a new record.
     async fn version_for(&self, start: &Start) -> Result<Version, Error> {
-        let wanted = if start.mocks.is_some() { THIRD_VERSION_LEVEL } else { 0 };
+        let wanted = if start.mocks.is_some() { Feature::ThirdExecutions.level() } else { 0 };
         let level = self.wait_for_level(wanted).await;
         Record::version_for(start, level)
     }
@@ -171,10 +171,11 @@ impl Herd {
     /// [`Error::Refused`], until all nodes are upgraded.
     pub async fn check_level_of(&self, definition: &Definition) -> Result<(), Error> {
         let Some(field) = definition.field_of_fourth_version() else { return Ok(()) };
-        match self.wait_for_level(FOURTH_VERSION_LEVEL).await {
-            FOURTH_VERSION_LEVEL.. => Ok(()),
+        match self.wait_for_level(Feature::FourthExecutions.level()).await {
+            level if Feature::FourthExecutions.is_on(level) => Ok(()),
             level => Err(Error::Refused(format!(
-                "{field} needs feature level {FOURTH_VERSION_LEVEL}, and the cluster is at {level}: upgrade all nodes"
+                "{field} needs {}, and the cluster is at {level}: upgrade all nodes",
+                Feature::FourthExecutions
             ))),
         }
     }

@@ -60,6 +60,7 @@ use futures_util::future::BoxFuture;
 use quorate_frontend::Error;
 use quorate_frontend::two_phase_commit::{Decisions, Transactions};
 use quorate_kv::Txn;
+use quorate_model::Feature;
 use serde_json::Value;
 use tokio::sync::{Notify, OnceCell, Semaphore};
 
@@ -241,7 +242,7 @@ impl Shared {
 
     /// Whether the feature level allows rosters and timelines in the decisions.
     fn stores_rosters(&self) -> bool {
-        self.transactions.as_ref().is_none_or(|transactions| transactions.level() >= roster::LEVEL)
+        self.transactions.as_ref().is_none_or(|transactions| Feature::PreparedServers.is_on(transactions.level()))
     }
 
     /// Whether the decisions can be used without creating them.

@@ -21,8 +21,6 @@ use crate::origin::{Fate, Origin};
 use crate::record::Name;
 use crate::{Shared, TransactionId};
 
-/// The feature level from which rosters are stored. Below it, a node might forget a decision before its roster.
-pub(crate) const LEVEL: u32 = 7;
 /// Why a branch is undecided.
 pub(crate) const DECISION_IS_LOST: &str = "it is from before a restore or a recovery, which may have lost its decision";
 

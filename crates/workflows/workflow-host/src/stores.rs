@@ -110,9 +110,7 @@ impl Store for Shard {
 pub(crate) fn classified(error: Error) -> HerdError {
     let text = error.to_string();
     match error {
-        Error::TimedOut | Error::KeyspaceTimedOut(_) | Error::UnexpectedReply | Error::Other { .. } => {
-            HerdError::Unknown(text)
-        }
+        Error::TimedOut | Error::KeyspaceTimedOut(_) | Error::UnexpectedReply => HerdError::Unknown(text),
         Error::NoLeader
         | Error::KeyspaceLeaderless(_)
         | Error::TooManyRequests

@@ -2,8 +2,9 @@
 
 use futures_util::future::join_all;
 use quorate_control::swami::{Harm, Picture, Wanted};
+use quorate_model::Feature;
 use quorate_model::NodeId;
-use quorate_protocols::chain::{Place, membership};
+use quorate_protocols::chain::Place;
 use serde::{Deserialize, Serialize};
 
 use std::collections::BTreeMap;
@@ -284,7 +285,7 @@ fn own(own: Option<&Own>, level: u32) -> OwnRow {
         Place::None => "none",
     };
     let is_linked = status.joined && status.linked && status.fault.is_none();
-    let may_read = level >= membership::LEVEL || read_lease_left.is_none_or(|left| !left.is_zero());
+    let may_read = Feature::LeastCopies.is_on(level) || read_lease_left.is_none_or(|left| !left.is_zero());
     OwnRow {
         acts_on: acts_on.prefix_len(),
         standing: standing.to_owned(),

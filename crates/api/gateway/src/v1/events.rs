@@ -31,8 +31,6 @@ const LIMIT_DEFAULT: i64 = 100;
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// How often the other nodes are asked while a request waits.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
-/// From this feature level on, all nodes keep the source of an event. An earlier one would pass it on as the event of a node.
-const SUBMISSION_LEVEL: u32 = 9;
 /// The longest submission. A hundred events fit, also if each byte of their texts is escaped.
 const SUBMISSION_BYTES_MAX: usize = 1 << 20;
 
@@ -94,10 +92,6 @@ pub(super) async fn submit(services: &Services, body: Body) -> Result<String, Re
     let submission: Submission = parse_json(&body)?;
     let join = Command::Put(Put::new(key_of(&submission.source), ""));
     services.authorize(Action::Command(&join)).await?;
-    if services.frontend().topology.level() < SUBMISSION_LEVEL {
-        let why = format!("daemons have events from feature level {SUBMISSION_LEVEL} on: upgrade all nodes");
-        return Err(Refused::unavailable(why));
-    }
     match journal()?.submit(submission) {
         Ok(recorded) => Ok(serde_json::json!({ "recorded": recorded }).to_string()),
         Err(Unrecorded::Invalid(why)) => Err(Refused::bad_request(why)),

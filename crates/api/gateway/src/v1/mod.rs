@@ -86,8 +86,8 @@ use quorate_control::swami::Command;
 use quorate_control::swami::placement::PlacementCommand;
 use quorate_fleet_catalog::change::Change;
 use quorate_frontend::auth::Action;
+use quorate_model::Feature;
 use quorate_model::NodeId;
-use quorate_protocols::chain::membership;
 use tonic::body::Body;
 
 use super::pages::{JSON, response};
@@ -264,7 +264,7 @@ async fn answer(
         }
         Route::SetCopies => {
             let Copies { least: copies } = admin::read(body).await?;
-            admin::reach_level(frontend, membership::LEVEL, "a chain has least copies").await?;
+            admin::reach_level(frontend, Feature::LeastCopies.level(), "a chain has least copies").await?;
             admin::execute(frontend, Command::SetLeastCopies { chain: number()?, copies }).await?
         }
         Route::Lead => {

@@ -8,9 +8,10 @@
 
 use std::collections::BTreeSet;
 
-use quorate_control::swami::placement::{LEVEL, PlacementCommand, Reason, Shift};
+use quorate_control::swami::placement::{PlacementCommand, Reason, Shift};
 use quorate_control::swami::{Command, State};
 use quorate_frontend::{Frontend, offload_message};
+use quorate_model::Feature;
 use quorate_model::NodeId;
 use quorate_node::membership::{Membership, Standing};
 use serde::{Deserialize, Serialize};
@@ -73,7 +74,7 @@ pub(super) async fn show(frontend: &Frontend) -> Result<String, Refused> {
 
 /// Has the cluster execute an operator's command.
 pub(super) async fn execute(frontend: &Frontend, command: PlacementCommand) -> Result<String, Refused> {
-    admin::reach_level(frontend, LEVEL, "a cluster rebalances").await?;
+    admin::reach_level(frontend, Feature::Zones.level(), "a cluster rebalances").await?;
     admin::execute(frontend, Command::Placement(command)).await
 }
 

@@ -9,9 +9,10 @@
 use std::time::Duration;
 
 use http::request::Parts;
-use quorate_control::settings::{Change, Key, LEVEL, Scope, Value};
+use quorate_control::settings::{Change, Key, Scope, Value};
 use quorate_control::swami::{Command, State};
 use quorate_frontend::Frontend;
+use quorate_model::Feature;
 use quorate_node::config::settings::{parse_key, parse_value};
 use quorate_node::registration::current_state;
 use quorate_node::settings::Overview;
@@ -79,7 +80,12 @@ fn key(name: &str, head: &Parts) -> Result<Key, Refused> {
 }
 
 async fn change(frontend: &Frontend, key: Key, value: Option<Value>) -> Result<String, Refused> {
-    admin::reach_level(frontend, LEVEL, "the cluster holds settings, instead of the nodes' files,").await?;
+    admin::reach_level(
+        frontend,
+        Feature::ClusterSettings.level(),
+        "the cluster holds settings, instead of the nodes' files,",
+    )
+    .await?;
     admin::reach_level(frontend, key.level(), "there are rates, and quotas of users,").await?;
     admin::execute(frontend, Command::Settings(Change::Set(key, value))).await
 }

@@ -6,9 +6,10 @@
 //! | `GET /v1/ca` | shows the CA, and how far a change has come |
 //! | `POST /v1/ca/rotate` | has the nodes change to a new CA, and withdraws all tickets |
 
-use quorate_control::swami::trust::{self, Ca, Stage, TrustCommand, TrustRefusal};
+use quorate_control::swami::trust::{Ca, Stage, TrustCommand, TrustRefusal};
 use quorate_control::swami::{Command, State};
 use quorate_frontend::Frontend;
+use quorate_model::Feature;
 use quorate_node::hex;
 use quorate_node::registration::current_state;
 use quorate_runtime::clock;
@@ -109,7 +110,7 @@ async fn ready_state(frontend: &Frontend) -> Result<Box<State>, Refused> {
     if !tls.has_own_ca {
         state.trust.ca = None; // it may have had one before it got the operator's certificates
     }
-    if state.level < trust::LEVEL || tls.has_own_ca && state.trust.ca.is_none() {
+    if !Feature::Tickets.is_on(state.level) || tls.has_own_ca && state.trust.ca.is_none() {
         let why = "the cluster is not ready for tickets: ask again in a moment. All nodes must have started, without `feature_level_max`";
         return Err(Refused::unavailable(why));
     }

@@ -40,9 +40,7 @@ use crate::pages::{json_response, streamed, to_json};
 use crate::service::{CallOutcome, Services};
 use quorate_etcd::rpc::Rpc;
 use quorate_frontend::auth::Action;
-use quorate_frontend::{
-    BROWSE_LEVEL, Error, Listener, WatchAnswer, WatchEnd, WatchRequest, WatchSpec, WatchStream, offload_message,
-};
+use quorate_frontend::{Error, Listener, WatchAnswer, WatchEnd, WatchRequest, WatchSpec, WatchStream, offload_message};
 
 /// How often to send something. Proxies close connections that are silent for a minute, and some after half a minute.
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(15);
@@ -222,13 +220,13 @@ async fn spec_of(services: &Services, query: &Query) -> Result<WatchSpec, Refuse
         None => {
             let Scope { prefix, keyspace } = Scope::of(services, query).await?;
             let span = Span::prefix(prefix);
-            let skips_inner = match frontend.topology.number_of(&span) {
-                _ if keyspace.is_none() => false,
-                Ok(_) => frontend.topology.level() >= BROWSE_LEVEL, // so that a new keyspace always ends the stream alike
-                Err(Error::SeveralKeyspaces(..)) if frontend.topology.reaches_level(BROWSE_LEVEL).await => true,
-                Err(Error::SeveralKeyspaces(..)) => return Err(Error::NotUpgraded.into()),
-                Err(error) => return Err(error.into()),
-            };
+            let skips_inner = keyspace.is_some();
+            if skips_inner
+                && let Err(error) = frontend.topology.number_of(&span)
+                && !matches!(error, Error::SeveralKeyspaces(..))
+            {
+                return Err(error.into());
+            }
             Ok(WatchSpec { skips_inner, ..WatchSpec::new(span) })
         }
     }

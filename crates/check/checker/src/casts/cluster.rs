@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use quorate_control::cluster::{Message, Record, Role, SYSTEM_KEYSPACE};
 use quorate_control::swami::{self, Command, PATIENCE_MAX, Query, Swami, System};
+use quorate_model::Feature;
 use quorate_model::{LEVEL_MAX, Machine, NodeId, Pid, Process as _, Service};
 use quorate_protocols::chain::{self, Client, ClientBounds, Configuration, Node, NodeOptions};
 use quorate_protocols::operation::{Local, LocalMessage};
@@ -153,7 +154,7 @@ pub fn tiny(node_count: u32) -> Cast<Part> {
 #[must_use]
 pub fn cast(shape: &Shape) -> Cast<Part> {
     // Below the level a chain may shrink to one member, and promises no more than a single disk does.
-    let disk_count = if shape.level >= chain::membership::LEVEL { shape.length_min() } else { 1 };
+    let disk_count = if Feature::LeastCopies.is_on(shape.level) { shape.length_min() } else { 1 };
     claims(with_disks(shape, disk_count), shape)
 }
 

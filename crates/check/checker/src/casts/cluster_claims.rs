@@ -5,8 +5,9 @@ use std::time::Duration;
 use quorate_control::auth;
 use quorate_control::cluster::{Message, SYSTEM_KEYSPACE};
 use quorate_control::swami::{self, Answer, Chain, Command, State};
+use quorate_model::Feature;
 use quorate_model::{Machine as _, NodeId, Pid};
-use quorate_protocols::chain::{Change, Configuration, LocalMessage, Node, Place, Request, membership};
+use quorate_protocols::chain::{Change, Configuration, LocalMessage, Node, Place, Request};
 use quorate_protocols::paxos::log;
 
 use super::chain::{Seat, logs_agree, replicas_agree};
@@ -20,7 +21,7 @@ use crate::cast::{Cast, Status, View};
 /// Adds the invariants, which hold in every state.
 pub(super) fn always(cast: Cast<Part>, shape: &Shape) -> Cast<Part> {
     let node_count = shape.node_count;
-    let least = if shape.level >= membership::LEVEL { shape.length_min().div_ceil(2) as usize } else { 1 };
+    let least = if Feature::LeastCopies.is_on(shape.level) { shape.length_min().div_ceil(2) as usize } else { 1 };
     let cast = cast
         .always("a chain with too few members is held", move |view| {
             newest(view, node_count).is_none_or(|newest| newest.members().len() >= least || newest.is_held())
@@ -131,7 +132,7 @@ pub(super) fn may_lose_disk(shape: &Shape, disk_count: u32, view: &View<'_, Part
     // Operators may shrink the log to three members.
     let voter_count = if shape.keepers.is_empty() { shape.system_count } else { 3 };
     let forgetful_count = (1..=shape.voter_count()).filter(has_forgotten).count();
-    let is_promised = shape.level >= membership::OFFER_LEVEL || newest.joiner() != Some(node);
+    let is_promised = Feature::JoinOffers.is_on(shape.level) || newest.joiner() != Some(node);
     stays_minority(forgetful_count, voter_count) && is_promised && (is_minority || is_covered)
 }
 

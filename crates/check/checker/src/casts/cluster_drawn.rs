@@ -5,10 +5,10 @@ use std::time::Duration;
 use quorate_control::swami::placement::{PlacementCommand, Reason, Shift};
 use quorate_control::swami::{self, Command, PATIENCE_MAX, Query};
 use quorate_control::{auth, settings};
+use quorate_model::Feature;
 use quorate_model::time::Probation;
 use quorate_model::{LEVEL_MAX, NodeId};
-use quorate_protocols::chain::{NodeOptions, membership};
-use quorate_protocols::mesh;
+use quorate_protocols::chain::NodeOptions;
 use quorate_protocols::operation::{Local, LocalMessage};
 use quorate_protocols::paxos::log::{Lease, Request};
 
@@ -74,8 +74,8 @@ pub fn drawn(draw: &mut Draw) -> Shape {
         wanted_len,
         level: match draw.below(1_000) {
             0..700 => LEVEL_MAX,
-            700..800 => membership::OFFER_LEVEL - 1,
-            _ => membership::LEVEL - 1,
+            700..800 => Feature::JoinOffers.level() - 1,
+            _ => Feature::LeastCopies.level() - 1,
         },
         lease: Lease { term, drift_per_million: DRIFT_PER_MILLION },
         patience_max: if draw.per_mille(700) { PATIENCE_MAX } else { Duration::ZERO },
@@ -122,7 +122,7 @@ pub fn drawn_shifting(draw: &mut Draw) -> Shape {
 #[must_use]
 pub fn with_some_meshes(draw: &mut Draw) -> Cast<Part> {
     let shape = drawn(draw);
-    let has_mesh = shape.level >= mesh::LEVEL && shape.node_count == 3 && !shape.loses;
+    let has_mesh = Feature::Mesh.is_on(shape.level) && shape.node_count == 3 && !shape.loses;
     if has_mesh { hosted(cast(&shape), Linking::Mesh(|mesh| mesh)) } else { cast(&shape) }
 }
 
@@ -132,7 +132,7 @@ pub fn with_users(draw: &mut Draw) -> Cast<Part> {
     let mut shape = Shape { level: 0, ..drawn(draw) };
     for node in 1..=shape.node_count {
         let users = (0..3).map(|at| Command::Auth(Box::new(auth::Change::AddUser(format!("{node}-{at}"), None))));
-        let commands = [Command::Level(auth::LEVEL)].into_iter().chain(users);
+        let commands = [Command::Level(Feature::Users.level())].into_iter().chain(users);
         shape.keepers.push((node, commands.map(Request::Command).collect()));
     }
     keeps_users(cast(&shape))

@@ -6,8 +6,8 @@ use quorate_checker::casts::chain::ListRequest;
 use quorate_checker::casts::chain_moves::{Moves, cast, drawn};
 use quorate_checker::simulate;
 use quorate_checker::simulate::Draw;
+use quorate_model::Feature;
 use quorate_model::NodeId;
-use quorate_protocols::chain::membership::LEVEL;
 use quorate_protocols::chain::{Change, Mutant};
 
 use super::{Alter, mutant_seeds, seeds};
@@ -16,7 +16,7 @@ use crate::support::simulated::{first, found, holds};
 /// The same instance without leases, so that the decider removes a member at any moment.
 fn leaseless(mut moves: Moves) -> Moves {
     (moves.lease, moves.options.lease_term) = (None, Some(Duration::ZERO));
-    moves.at_level(LEVEL)
+    moves.at_level(Feature::LeastCopies.level())
 }
 
 /// `moves` holds without leases, and fails with a broken rule at some seed from `from` on.

@@ -1,11 +1,6 @@
 //! A worker's one request, `POST /v1/tasks/exchange`, at whichever node answers. It may be sent twice.
-//!
-//! A node of an earlier release lacks that route, and gets the same in calls of the Step Functions API. Such a node closes the connection
-//! on an unknown route without reading the body, so a request without a body asks first.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,21 +15,16 @@ use crate::failover::{Miss, Policy, Rounds};
 use crate::http::{AskError, error_in};
 
 const PATH: &str = "/v1/tasks/exchange";
-/// How long a node is asked to hold a request without reports, and how long it holds `GetActivityTask`.
+/// How long a node is asked to hold a request without reports.
 const WAIT: Duration = Duration::from_secs(20);
-const POLL_WAIT: Duration = Duration::from_secs(60);
 /// The pause after no node has answered.
 pub(super) const OUTAGE_PAUSE: Duration = Duration::from_millis(250);
 /// The pause after a node has said that none of the activities exists.
 const ABSENCE_PAUSE: Duration = Duration::from_secs(1);
-/// What the ARN of an activity begins with at a node of an earlier release.
-const ARN_PREFIX: &str = "arn:aws:states:us-east-1:000000000000:activity:";
 
 /// A worker's way to the cluster.
 pub(super) struct Link {
     pub worker: Worker,
-    /// The endpoints that have the route, until they fail.
-    current: Mutex<BTreeSet<String>>,
     is_outage_told: AtomicBool,
     is_absence_told: AtomicBool,
 }
@@ -46,8 +36,6 @@ pub(super) struct Request {
 }
 
 pub(super) struct Report {
-    /// The operation of the Step Functions API that says the same, and takes the same members.
-    operation: &'static str,
     pub json: String,
 }
 
@@ -91,7 +79,7 @@ enum Setback {
 
 impl Link {
     pub fn new(worker: Worker) -> Self {
-        Self { worker, current: Mutex::default(), is_outage_told: false.into(), is_absence_told: false.into() }
+        Self { worker, is_outage_told: false.into(), is_absence_told: false.into() }
     }
 
     /// Asks until a node answers or refuses.
@@ -113,10 +101,7 @@ impl Link {
                         return Ok(Answer::default());
                     }
                     Err(Setback::Refused(error)) => return Err(error),
-                    Err(Setback::Missed(miss, why)) => {
-                        self.current().remove(endpoint);
-                        failover.on_miss(miss, &why);
-                    }
+                    Err(Setback::Missed(miss, why)) => failover.on_miss(miss, &why),
                 }
             }
             if !self.is_outage_told.swap(true, Ordering::Relaxed) {
@@ -139,9 +124,6 @@ impl Link {
     }
 
     async fn ask(&self, endpoint: &str, request: &Request) -> Result<Answer, Setback> {
-        if !self.has_route(endpoint).await? {
-            return self.ask_earlier_release(endpoint, request).await;
-        }
         let Worker { client, activities, name, patience, .. } = &self.worker;
         let wait = if request.reports.is_empty() { WAIT } else { Duration::ZERO };
         let reports: Vec<_> = request.reports.iter().map(|report| report.json.as_str()).collect();
@@ -164,86 +146,22 @@ impl Link {
         };
         serde_json::from_slice(response.body()).ok().filter(is_whole).ok_or_else(Setback::not_understood)
     }
-
-    async fn has_route(&self, endpoint: &str) -> Result<bool, Setback> {
-        if self.current().contains(endpoint) {
-            return Ok(true);
-        }
-        let Worker { client, patience, .. } = &self.worker;
-        let response = client.connections.ask(endpoint, &Method::OPTIONS, PATH, Bytes::new(), *patience).await?;
-        let has_route = response.status() != StatusCode::NOT_FOUND;
-        if has_route {
-            self.current().insert(endpoint.to_owned());
-        }
-        Ok(has_route)
-    }
-
-    async fn ask_earlier_release(&self, endpoint: &str, request: &Request) -> Result<Answer, Setback> {
-        if request.reports.is_empty() {
-            return self.poll(endpoint).await;
-        }
-        let mut receipts = Vec::new();
-        for Report { operation, json } in &request.reports {
-            let response = self.call(endpoint, operation, json.clone(), Duration::ZERO).await?;
-            receipts.push(match exception_in(&response).as_deref() {
-                _ if response.status() == StatusCode::OK => Receipt::Accepted,
-                Some("TaskTimedOut" | "TaskDoesNotExist" | "InvalidToken") => Receipt::Gone,
-                _ => return Err(Setback::of(&response)),
-            });
-        }
-        Ok(Answer { receipts, tasks: Vec::new(), missing: Vec::new() })
-    }
-
-    async fn poll(&self, endpoint: &str) -> Result<Answer, Setback> {
-        // Of several polls at once, all but the first would have to be dropped, and such a node may then lose a task.
-        let [activity] = self.worker.activities.as_slice() else {
-            let why = "it is of an earlier release, which serves only workers with one activity";
-            return Err(Setback::Missed(Miss::Unsent, why.to_owned()));
-        };
-        let prefix = if activity.starts_with("arn:") { "" } else { ARN_PREFIX };
-        let request = json!({"activityArn": format!("{prefix}{activity}"), "workerName": self.worker.name});
-        let response = self.call(endpoint, "GetActivityTask", request.to_string(), POLL_WAIT).await?;
-        if response.status() != StatusCode::OK {
-            return Err(Setback::of(&response));
-        }
-        // A poll that ends without a task has no members.
-        let task = serde_json::from_slice(response.body()).ok();
-        Ok(Answer { receipts: Vec::new(), tasks: Vec::from_iter(task), missing: Vec::new() })
-    }
-
-    async fn call(
-        &self,
-        endpoint: &str,
-        operation: &str,
-        body: String,
-        wait: Duration,
-    ) -> Result<Response<Bytes>, AskError> {
-        let Worker { client, patience, .. } = &self.worker;
-        let target = format!("AWSStepFunctions.{operation}");
-        client.connections.ask_aws(endpoint, &target, body.into(), *patience + wait).await
-    }
-
-    fn current(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Report {
     /// A heartbeat, or the end of a task.
     pub fn new(token: &str, result: Option<&Result<String, Failure>>) -> Self {
-        let (operation, members) = match result {
-            None => ("SendTaskHeartbeat", json!({"taskToken": token})),
-            Some(Ok(output)) => ("SendTaskSuccess", json!({"taskToken": token, "output": output})),
-            Some(Err(failure)) => {
-                ("SendTaskFailure", json!({"taskToken": token, "error": failure.error(), "cause": failure.cause()}))
-            }
+        let members = match result {
+            None => json!({"taskToken": token}),
+            Some(Ok(output)) => json!({"taskToken": token, "output": output}),
+            Some(Err(failure)) => json!({"taskToken": token, "error": failure.error(), "cause": failure.cause()}),
         };
-        Self { operation, json: members.to_string() }
+        Self { json: members.to_string() }
     }
 }
 
 impl Setback {
-    /// Judges an answer of either API that is no success.
+    /// Judges an answer that is no success.
     fn of(response: &Response<Bytes>) -> Self {
         let members: Value = serde_json::from_slice(response.body()).unwrap_or_default();
         let why = members["message"].as_str().map_or_else(|| error_in(response.body()), str::to_owned);
@@ -271,5 +189,5 @@ impl From<AskError> for Setback {
 
 fn exception_in(response: &Response<Bytes>) -> Option<String> {
     let members: Value = serde_json::from_slice(response.body()).ok()?;
-    members["exception"].as_str().or(members["__type"].as_str()).map(str::to_owned)
+    members["exception"].as_str().map(str::to_owned)
 }

@@ -49,12 +49,6 @@ use quorate_model::{Instant, wire_enum, wire_struct};
 use super::configuration::Configuration;
 use crate::operation::Condition;
 
-/// The feature level from which on chains keep their least copies, follow measured times, and answer reads without a lease.
-pub const LEVEL: u32 = 5;
-
-/// The feature level from which on a joiner receives its configurations as [`Message::Offer`].
-pub const OFFER_LEVEL: u32 = 6;
-
 /// When a node requested a read lease, by its own epoch and clock. Times of different nodes are never compared.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Asked {

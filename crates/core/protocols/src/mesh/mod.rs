@@ -44,9 +44,6 @@ use message::Quality;
 pub use message::{Greeting, PADDING_BYTES_MAX, Reach};
 pub use route::{Outlook, Route};
 
-/// The feature level from which on nodes greet each other, relay, and report their condition.
-pub const LEVEL: u32 = 15;
-
 /// How often a peer is greeted while it is in use. With the shortest wait for an answer, that finds a route before a lease has run out.
 const ROUND: Duration = Duration::from_millis(40);
 

@@ -7,7 +7,7 @@
 //! |-------------|-------------------|-----------------|
 //! | founded the cluster | the list of founders, and a random number | the listener founded the cluster with a different list |
 //! | and is in its first epoch | that as well | the listener has met it before, so it is not new, but has lost its folder |
-//! | joined the cluster later, lost its folder, or runs an earlier release | nothing | the listener still waits for it to agree ([`Founders`]) |
+//! | joined the cluster later, or lost its folder | nothing | the listener still waits for it to agree ([`Founders`]) |
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -65,13 +65,13 @@ pub struct Hello {
     pub shard: u32,
     /// The feature levels that the speaker supports.
     pub levels: Supported,
-    /// How the speaker founded the cluster. `None` if it joined later or runs an earlier release.
+    /// How the speaker founded the cluster. `None` if it joined later.
     pub founding: Option<Founding>,
-    /// Where the speaker listens for other nodes. Empty if it runs an earlier release.
+    /// Where the speaker listens for other nodes.
     pub address: String,
 }
 
-/// The feature levels that a node supports. Both are 0 for releases without feature levels.
+/// The feature levels that a node supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Supported {
     /// The highest level that its build supports.
@@ -87,8 +87,8 @@ wire_struct!(Supported { built, agreed });
 pub enum HelloError {
     /// The other side runs a release that is more than one step away from this one.
     #[error(
-        "the other side is release {found}, this one {}: a node talks to its own release and to those beside it, so upgrade all \
-         nodes by one release at a time",
+        "the other side is release {found}, this one {}: a node talks to its own release and to those beside it. Upgrade all nodes by \
+         one release at a time, or stop all of them and start the newer release, which opens their data",
         Release::OWN
     )]
     OtherRelease {
@@ -261,7 +261,7 @@ impl Hello {
         if !found.is_compatible(Release::OWN) {
             return Err(HelloError::OtherRelease { found });
         }
-        let mut hello = Self {
+        Ok(Self {
             release: found,
             cluster: String::decode(&mut input)?,
             node: NodeId::decode(&mut input)?,
@@ -269,14 +269,10 @@ impl Hello {
             to: NodeId::decode(&mut input)?,
             lane: Lane::decode(&mut input)?,
             shard: u32::decode(&mut input)?,
-            levels: if input.left() == 0 { Supported::default() } else { Supported::decode(&mut input)? },
-            founding: None,
-            address: String::new(),
-        };
-        if input.left() > 0 {
-            (hello.founding, hello.address) = (Option::decode(&mut input)?, String::decode(&mut input)?);
-        } // else the speaker runs an earlier release
-        Ok(hello)
+            levels: Supported::decode(&mut input)?,
+            founding: Option::decode(&mut input)?,
+            address: String::decode(&mut input)?,
+        })
     }
 
     /// A frame of `kind` with this hello as its payload.

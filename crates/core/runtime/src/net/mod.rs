@@ -51,6 +51,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use quorate_model::codec::{FRAME_BYTES_MAX, Wire, put_frame};
+use quorate_model::level::LEVEL_OF_PREVIOUS_RELEASE;
 use quorate_model::time::{HybridClock, HybridTime};
 use quorate_model::{LEVEL_MAX, NodeId, Pid};
 use quorate_protocols::operation::Condition;
@@ -192,7 +193,8 @@ const LOGGED_COUNT_MAX: usize = 256;
 impl<M> Common<M> {
     /// Records the feature levels of the other side, or refuses it if it does not support the level of the cluster.
     fn check_levels(&self, hello: &Hello) -> Result<(), HelloError> {
-        let (node, found, wanted) = (hello.node, hello.levels.built, self.config.levels.cluster());
+        let (node, found) = (hello.node, hello.levels.built);
+        let wanted = self.config.levels.cluster().max(LEVEL_OF_PREVIOUS_RELEASE);
         if found < wanted {
             return Err(HelloError::OldLevel { node, found, wanted });
         }

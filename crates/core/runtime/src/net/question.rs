@@ -1,10 +1,9 @@
 //! Questions: one request and one answer on a connection of their own, for a node that has no links yet. What they say is not this module's
-//! business. A question needs no feature level, since an earlier release refuses it in a way that the asker recognises.
+//! business.
 //!
 //! | asker sends | listener answers |
 //! |-------------|------------------|
 //! | `QUESTION`, with its cluster and node unless it is a stranger | `ANSWER`, with the answer or the reason why there is none |
-//! | the same, to an earlier release | `REFUSED` |
 
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use quorate_tls::{Certificate, Stream};
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::timeout;
 
-use super::hello::{ANSWER, HelloError, QUESTION, REFUSED, frame_of, read_frame, send_frame};
+use super::hello::{ANSWER, HelloError, QUESTION, frame_of, read_frame, send_frame};
 use super::security::{ExpectedNode, Security, chain_of};
 use super::{Common, Exchange};
 
@@ -57,9 +56,6 @@ pub struct Question {
 /// Why there is no answer. None of these means "no".
 #[derive(Debug, thiserror::Error)]
 pub enum AskError {
-    /// The other node knows no questions.
-    #[error("it runs an earlier release: upgrade it")]
-    EarlierRelease,
     /// The other node gave this reason.
     #[error("{0}")]
     Refused(String),
@@ -136,7 +132,6 @@ async fn send(mut stream: Stream, asked: &Asked) -> Result<Bytes, AskError> {
         (ANSWER, payload) => {
             Result::<Bytes, String>::from_bytes(payload).map_err(HelloError::from)?.map_err(AskError::Refused)
         }
-        (REFUSED, _) if !stream.is_tls() => Err(AskError::EarlierRelease),
         _ => Err(AskError::Refused("it did not understand the question: compare the releases".into())),
     }
 }

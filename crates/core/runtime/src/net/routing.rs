@@ -7,8 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_model::Feature;
 use quorate_model::{DecodeError, NodeId, Wire};
-use quorate_protocols::mesh::{self, Delays, Greeting, Mesh, Outlook, PADDING_BYTES_MAX, Route};
+use quorate_protocols::mesh::{Delays, Greeting, Mesh, Outlook, PADDING_BYTES_MAX, Route};
 use quorate_protocols::operation::Condition;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Notify, oneshot, watch};
@@ -157,7 +158,7 @@ pub(super) fn start<M: Wire + Send + 'static>(common: &Arc<Common<M>>) -> onesho
 /// Never ends.
 async fn greet_peers<M: Wire + Send + 'static>(common: Arc<Common<M>>) {
     let routing = &common.routing;
-    while common.config.levels.cluster() < mesh::LEVEL || common.address_book.is_empty() {
+    while !Feature::Mesh.is_on(common.config.levels.cluster()) || common.address_book.is_empty() {
         sleep(WAITING_ROUND).await;
     }
     let mut lanes = BTreeMap::<NodeId, (String, PeerLane)>::new();

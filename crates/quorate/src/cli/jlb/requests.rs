@@ -1,12 +1,10 @@
 //! The requests of `quorate jlb`, which go to `/v1/jlb`.
 //!
-//! A node of an earlier release lacks that path, and a firewall may keep the nodes from the machines. In both cases the command reads the
-//! fleet's key, and does from here what the node would do.
+//! A firewall may keep the nodes from the machines. The command then reads the fleet's key, and asks the machines from here.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
 use anyhow::{Context, ensure};
-use bytes::Bytes;
 use http::Method;
 use quorate_client::api::encoded;
 use quorate_cluster_client::Repeat;
@@ -22,12 +20,10 @@ use serde::de::DeserializeOwned;
 use crate::cli::shared::Remote;
 
 pub(super) async fn status(remote: &Remote) -> anyhow::Result<Status> {
-    let status: Option<Status> = inquire(remote, PATH).await?;
-    if let Some(status) = status {
-        ensure!(status.revision > 0, NO_FLEET);
-        if status.machines.is_empty() || status.machines.iter().any(|machine| machine.report.is_some()) {
-            return Ok(status);
-        }
+    let status: Status = inquire(remote, PATH).await?;
+    ensure!(status.revision > 0, NO_FLEET);
+    if status.machines.is_empty() || status.machines.iter().any(|machine| machine.report.is_some()) {
+        return Ok(status);
     }
     let fleet = read(remote).await?;
     Ok(Status::of(&fleet, ask_all(&fleet, None).await))
@@ -35,8 +31,8 @@ pub(super) async fn status(remote: &Remote) -> anyhow::Result<Status> {
 
 pub(super) async fn way(remote: &Remote, client: SocketAddr) -> anyhow::Result<Way> {
     let path = format!("{PATH}/flows/{}", encoded(&client.to_string()));
-    let way: Option<Way> = inquire(remote, &path).await?;
-    if let Some(way) = way.filter(|way| way.answered > 0) {
+    let way: Way = inquire(remote, &path).await?;
+    if way.answered > 0 {
         return Ok(way);
     }
     let fleet = read(remote).await?;
@@ -60,19 +56,13 @@ pub(super) async fn change(remote: &Remote, change: Change, address: Ipv4Addr) -
         Change::Remove => (Method::DELETE, format!("{PATH}/machines/{address}")),
     };
     // A second removal would hit a machine that has joined again, and a late drain would undo a later undrain.
-    if let Some(changed) = remote.http_if_known(method, &path, Bytes::new(), Repeat::Never).await? {
-        return Ok(changed);
-    }
-    let known = read(remote).await?;
-    let apply = |fleet: &mut StoredFleet| Ok(change.apply(fleet, address)?);
-    let fleet = FleetStore::new(&remote.cluster()).change(&known, &apply).await?;
-    Ok(Changed { revision: fleet.revision })
+    remote.http_patiently(method, &path, Repeat::Never).await
 }
 
 /// Sends a request for which the node asks the machines. The time that they may take does not count towards `--timeout`.
-async fn inquire<T: DeserializeOwned>(remote: &Remote, path: &str) -> anyhow::Result<Option<T>> {
+async fn inquire<T: DeserializeOwned>(remote: &Remote, path: &str) -> anyhow::Result<T> {
     let patient = Remote { timeout: remote.timeout.saturating_add(INQUIRY_TIMEOUT), ..remote.clone() };
-    patient.http_if_known(Method::GET, path, Bytes::new(), Repeat::Harmless).await
+    patient.http_patiently(Method::GET, path, Repeat::Harmless).await
 }
 
 pub(super) async fn read(remote: &Remote) -> anyhow::Result<StoredFleet> {

@@ -1,12 +1,8 @@
 //! `quorate alarm`: the alarms that make a store refuse requests. They are those of `etcdctl alarm`, and the other keyspaces that
 //! are full.
 
-use bytes::Bytes;
 use http::Method;
 use quorate_cluster_client::Repeat;
-use quorate_etcd_messages::etcdserverpb::alarm_request::AlarmAction;
-use quorate_etcd_messages::etcdserverpb::maintenance_client::MaintenanceClient;
-use quorate_etcd_messages::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use quorate_gateway::v1::{ALARMS_PATH, AlarmList, AlarmName, AlarmRow, ListedAlarm};
 
 use super::chain::KeyspaceNames;
@@ -33,10 +29,7 @@ pub async fn alarm(remote: &Remote, command: AlarmCommand) -> anyhow::Result<()>
         AlarmCommand::List => Method::GET,
         AlarmCommand::Disarm => Method::DELETE,
     };
-    let list = match remote.http_if_known(method, ALARMS_PATH, Bytes::new(), Repeat::Harmless).await? {
-        Some(list) => list,
-        None => at_earlier_release(remote, command).await?,
-    };
+    let list = remote.http_patiently(method, ALARMS_PATH, Repeat::Harmless).await?;
     let AlarmList { alarms } = &list;
     let has_keyspaces = alarms.iter().any(|listed| listed.keyspace.is_some());
     let names = if has_keyspaces { KeyspaceNames::ask(remote).await } else { KeyspaceNames::default() };
@@ -45,31 +38,6 @@ pub async fn alarm(remote: &Remote, command: AlarmCommand) -> anyhow::Result<()>
         AlarmCommand::List => table(alarms, &names),
         AlarmCommand::Disarm => alarms.iter().map(|listed| disarmed(&listed.row)).collect(),
     })
-}
-
-/// Earlier releases have alarms only in etcd's API.
-async fn at_earlier_release(remote: &Remote, command: AlarmCommand) -> anyhow::Result<AlarmList> {
-    let mut alarms = send(remote, AlarmRequest::default()).await?;
-    if matches!(command, AlarmCommand::Disarm) {
-        for AlarmMember { member_id, alarm } in std::mem::take(&mut alarms) {
-            let request = AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm };
-            alarms.extend(send(remote, request).await?);
-        }
-    }
-    let row = |raised: &AlarmMember| {
-        let alarm = match raised.alarm() {
-            AlarmType::Nospace => AlarmName::NoSpace,
-            AlarmType::Corrupt => AlarmName::Corrupt,
-            AlarmType::None => return None,
-        };
-        Some(AlarmRow { node: raised.member_id, alarm }.into())
-    };
-    Ok(AlarmList { alarms: alarms.iter().filter_map(row).collect() })
-}
-
-async fn send(remote: &Remote, request: AlarmRequest) -> anyhow::Result<Vec<AlarmMember>> {
-    let answer = remote.call(async |node| MaintenanceClient::new(node).alarm(remote.request(request)).await).await?;
-    Ok(answer.alarms)
 }
 
 fn table(alarms: &[ListedAlarm], names: &KeyspaceNames) -> Vec<Line> {

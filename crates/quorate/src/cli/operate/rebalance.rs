@@ -1,7 +1,6 @@
 //! `quorate rebalance`: shows how the cluster would spread its chains, and switches that on or off.
 
-use anyhow::{Context as _, ensure};
-use bytes::Bytes;
+use anyhow::ensure;
 use http::Method;
 use quorate_cluster_client::Repeat;
 use quorate_control::swami::called;
@@ -60,8 +59,7 @@ pub async fn rebalance(remote: &Remote, args: RebalanceArgs) -> anyhow::Result<(
 }
 
 async fn plan_of(remote: &Remote) -> anyhow::Result<RebalancePlan> {
-    let plan = remote.http_if_known(Method::GET, REBALANCE_PATH, Bytes::new(), Repeat::Harmless).await?;
-    plan.context("this node is of a release that does not rebalance: upgrade all nodes")
+    remote.http_patiently(Method::GET, REBALANCE_PATH, Repeat::Harmless).await
 }
 
 /// The pinned chains that `names` stand for. A hashed keyspace stands for its shards.

@@ -79,8 +79,18 @@ impl Remote {
         serde_json::from_slice(answer.body()).context("it answers what is not understood: is it of another version?")
     }
 
-    /// Sends a request that earlier releases lack, and returns `None` if the node is of such a release. While all nodes decline the
-    /// request, this asks again until the timeout.
+    /// Sends a request without a body. While all nodes decline it, this asks again until the timeout.
+    pub async fn http_patiently<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        repeat: Repeat,
+    ) -> anyhow::Result<T> {
+        let answer = self.cluster().http_patiently(method, path, Bytes::new(), repeat).await?;
+        serde_json::from_slice(answer.body()).context("it answers what is not understood: is it of another version?")
+    }
+
+    /// The same for a command that also works with etcd. Returns `None` if the server lacks the route.
     pub async fn http_if_known<T: DeserializeOwned>(
         &self,
         method: Method,

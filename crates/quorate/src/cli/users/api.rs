@@ -1,5 +1,4 @@
-//! The requests about users and roles. Each has two forms: that of `/v1`, and that of etcd's Auth service, which is sent to nodes of
-//! earlier releases and to etcd itself.
+//! The requests about users and roles. Each has two forms: that of `/v1`, and that of etcd's Auth service, which is sent to etcd itself.
 
 use bytes::Bytes;
 use http::Method;
@@ -38,7 +37,7 @@ impl Change {
     }
 }
 
-/// What `/v1` has at `path`; `None` if the node's release lacks that request.
+/// What `/v1` has at `path`; `None` if the server is etcd.
 pub(super) async fn get(remote: &Remote, path: &str) -> anyhow::Result<Option<Value>> {
     if_known(v1(remote, Method::GET, path).await)
 }

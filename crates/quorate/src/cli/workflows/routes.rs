@@ -1,5 +1,4 @@
-//! The request to `/v1` for each call that the commands make. The commands name their calls as the Step Functions API does, because a
-//! node of the previous release has only that API, and gets the same call there.
+//! The request to `/v1` for each call that the commands make. The commands name their calls as the Step Functions API does.
 
 use http::Method;
 use quorate_client::api::encoded;

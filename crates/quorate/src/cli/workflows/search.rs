@@ -73,7 +73,6 @@ pub(super) async fn list(
         !(wants_parked || wants_stuck) || request["mapRunArn"].is_null(),
         "--status parked and --status stuck take a state machine, not a map run"
     );
-    // A node of the previous release would ignore what it does not know, so it gets a call that it refuses.
     let operation = match (search.is_narrowed() || wants_stuck, wants_parked, &search.machine) {
         (false, true, _) => "Quorate.ListParkedExecutions",
         (false, false, Some(_)) => "ListExecutions",
@@ -131,10 +130,7 @@ pub(super) async fn count(service: &Service, search: Search) -> anyhow::Result<(
 pub(super) async fn queues(service: &Service) -> anyhow::Result<()> {
     let (mut activities, mut unanswered) = (Vec::new(), Vec::new());
     for page in pages(service, "ListActivities", json!({"maxResults": 1000})).await? {
-        let Some(silent) = page["unanswered"].as_array() else {
-            anyhow::bail!("the node is of an earlier release, which does not know its queues: upgrade it");
-        };
-        unanswered.clone_from(silent);
+        unanswered = page["unanswered"].as_array().cloned().unwrap_or_default();
         activities.extend(page["activities"].as_array().into_iter().flatten().cloned());
     }
     for silent in &unanswered {

@@ -69,10 +69,7 @@ pub(super) fn account() -> &'static str {
 }
 
 fn keep_account(answer: Result<Value, CallError>) -> Result<(), CallError> {
-    let caller = match answer {
-        Err(error) if error.is("UnknownOperationException") => return Ok(()), // an earlier release has only the default
-        answer => answer?,
-    };
+    let caller = answer?;
     if let Some(account) = caller["account_id"].as_str() {
         ACCOUNT.get_or_init(|| account.to_owned());
     }

@@ -19,7 +19,7 @@ pub(super) async fn for_validate(service: &Service, text: &str, definition: &Def
     review(definition).diagnostics()
 }
 
-/// The warnings of the cluster. A node of the previous release has none, and then those remain that need no cluster.
+/// The warnings of the cluster. If it tells none, those remain that need no cluster.
 pub(super) async fn of_cluster(service: &Service, text: &str, definition: &Definition, kind: Type) -> Vec<Value> {
     if needs_settings(definition) {
         match service.call("ValidateStateMachineDefinition", json!({"definition": text, "type": kind.name()})).await {

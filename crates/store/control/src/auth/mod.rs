@@ -18,14 +18,11 @@ use core::fmt;
 use core::ops::RangeInclusive;
 
 use bytes::Bytes;
+use quorate_model::Feature;
 
 pub use change::Change;
 pub use refusal::Refusal;
 
-/// The feature level from which a cluster has users.
-pub const LEVEL: u32 = 3;
-/// The feature level from which a new user differs from an earlier one with the same name.
-pub const SERIAL_LEVEL: u32 = 15;
 /// The role that allows everything, and the user who must have it.
 pub const ROOT: &str = "root";
 /// The largest encoded table.
@@ -59,8 +56,14 @@ impl Table {
     /// The feature level from which all nodes can read it.
     #[must_use]
     pub fn level(&self) -> u32 {
-        let of_users = self.users.values().filter(|user| user.serial != 0).map(|_| SERIAL_LEVEL);
-        self.roles.values().flat_map(|role| &role.grants).map(Grant::level).chain(of_users).max().unwrap_or(LEVEL)
+        let of_users = self.users.values().filter(|user| user.serial != 0).map(|_| Feature::UserSerials.level());
+        self.roles
+            .values()
+            .flat_map(|role| &role.grants)
+            .map(Grant::level)
+            .chain(of_users)
+            .max()
+            .unwrap_or(Feature::Users.level())
     }
 
     /// Whether permissions are checked.
@@ -106,7 +109,7 @@ impl fmt::Debug for Secret {
 /// A user.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct User {
-    /// Tells the user from others that had the name: the table's revision when it was added. 0 below [`SERIAL_LEVEL`].
+    /// Tells the user from others that had the name: the table's revision when it was added. 0 below [`Feature::UserSerials`].
     pub serial: u64,
     /// The bcrypt hash of the password; `None` if the user cannot log in with one.
     pub password: Option<Secret>,
@@ -178,7 +181,11 @@ impl Grant {
     /// The feature level from which all nodes can read it.
     #[must_use]
     pub fn level(&self) -> u32 {
-        if self.verb == Verb::Run || self.resource >= Resource::Workflow { 4 } else { LEVEL }
+        if self.verb == Verb::Run || self.resource >= Resource::Workflow {
+            Feature::Workflows.level()
+        } else {
+            Feature::Users.level()
+        }
     }
 
     /// Whether this grant allows `verb` on the thing called `name`, or without a name on all things of that kind.

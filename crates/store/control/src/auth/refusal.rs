@@ -50,7 +50,7 @@ pub enum Refusal {
     /// The attempt to enable was given up meanwhile.
     #[error("another request interrupted enabling authentication: try again")]
     NotPrepared,
-    /// The cluster is below [`LEVEL`](super::LEVEL).
+    /// The cluster is below [`Feature::Users`](quorate_model::Feature::Users).
     #[error("users need feature level 3: upgrade and start all nodes, and remove `feature_level_max`")]
     Level,
 }

@@ -1,6 +1,7 @@
 use alloc::boxed::Box;
 use alloc::{format, vec};
 
+use quorate_model::Feature;
 use quorate_model::{Machine as _, Wire as _};
 
 use super::*;
@@ -16,7 +17,7 @@ fn changes_follow_etcds_rules_survive_encoding_and_show_no_secret() {
     let mut system = System::default();
     let early = system.apply(0, &Command::Auth(Box::new(Change::AddRole(app()))));
     assert_eq!(early, Answer::AuthRefused(Refusal::Level));
-    system.apply(0, &Command::Level(LEVEL));
+    system.apply(0, &Command::Level(Feature::Users.level()));
     for (change, expected) in [
         (Change::Prepare(1), Err(Refusal::NoRootUser)),
         (Change::AddUser(root(), Some(secret())), Ok(2)),

@@ -8,13 +8,13 @@
 
 use super::refusal::Refusal;
 use super::system::{Answer, State, Wanted};
-use quorate_protocols::chain::membership::LEVEL;
+use quorate_model::Feature;
 
 impl State {
     /// How many members chain `number` keeps at least. It is never more than the wanted length, nor than the nodes that the cluster keeps.
     #[must_use]
     pub fn least_copies(&self, number: u32) -> u32 {
-        let Some(chain) = self.chains.get(&number).filter(|_| self.level >= LEVEL) else { return 1 };
+        let Some(chain) = self.chains.get(&number).filter(|_| Feature::LeastCopies.is_on(self.level)) else { return 1 };
         let staying = self.nodes.values().filter(|node| node.has_begun() && node.wanted != Wanted::Leaving);
         let node_count = staying.take(2 * chain.wanted_len as usize).count() as u32;
         // A chain that wants more members than the cluster has nodes should still survive the death of a minority of them.
@@ -31,8 +31,8 @@ impl State {
 
     /// Sets the least copies of a chain, or with `None` returns to the default.
     pub(super) fn set_least_copies(&mut self, number: u32, copies: Option<u32>) -> Result<Answer, Refusal> {
-        if self.level < LEVEL {
-            return Err(Refusal::Level(LEVEL));
+        if !Feature::LeastCopies.is_on(self.level) {
+            return Err(Refusal::Level(Feature::LeastCopies.level()));
         }
         let revision = self.revision + 1;
         let chain = self.chains.get_mut(&number).ok_or(Refusal::UnknownChain(number))?;
@@ -67,14 +67,18 @@ mod tests {
 
     #[test]
     fn the_default_is_half_of_the_wanted_length_rounded_up() {
-        let least = |node_count| cluster(node_count, LEVEL).state().least_copies(0);
+        let least = |node_count| cluster(node_count, Feature::LeastCopies.level()).state().least_copies(0);
         assert_eq!([1, 2, 3, 4, 5].map(least), [1, 1, 2, 2, 3]);
-        assert_eq!(cluster(5, LEVEL - 1).state().least_copies(0), 1, "older tails cannot replace a dead member");
+        assert_eq!(
+            cluster(5, Feature::LeastCopies.level() - 1).state().least_copies(0),
+            1,
+            "older tails cannot replace a dead member"
+        );
     }
 
     #[test]
     fn a_chosen_number_holds_as_far_as_the_chain_and_the_cluster_are_that_large() {
-        let mut system = cluster(3, LEVEL);
+        let mut system = cluster(3, Feature::LeastCopies.level());
         let set = |copies| Command::SetLeastCopies { chain: 0, copies };
         for copies in [0, 4] {
             assert_eq!(system.apply(0, &set(Some(copies))), Answer::Refused(Refusal::Copies(3)));

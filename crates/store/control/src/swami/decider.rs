@@ -10,6 +10,7 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
+use quorate_model::Feature;
 use quorate_model::{Context, Event, Instant, NodeId, Pid, Process, Service};
 
 use super::decide::{Decision, Observed, decide, decide_keeping};
@@ -382,7 +383,7 @@ impl Swami {
                 monitor.retire(node, revision);
                 send(node, number, membership::Message::Retire { revision }, cx);
             }
-            (Some(Decision::Invite), _) if state.level >= membership::LEVEL => {
+            (Some(Decision::Invite), _) if Feature::LeastCopies.is_on(state.level) => {
                 monitor.invited_since.get_or_insert(cx.now);
                 let prefix_len = configuration.prefix_len();
                 send(configuration.tail(), number, membership::Message::Invite { prefix_len }, cx);
@@ -411,7 +412,7 @@ impl Deciding {
             }
             monitor.learn(&chain, |_| (Some(now), None));
             let is_same_join = known.is_some_and(|known| known.configuration.has_same_joiner(&chain.configuration));
-            if !is_same_join && chain.configuration.joiner().is_some() && self.state.level >= membership::OFFER_LEVEL {
+            if !is_same_join && chain.configuration.joiner().is_some() && Feature::JoinOffers.is_on(self.state.level) {
                 monitor.open_offer();
             }
             self.state.chains.insert(number, chain);

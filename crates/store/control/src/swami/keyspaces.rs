@@ -22,10 +22,10 @@ use alloc::vec::Vec;
 use core::num::NonZeroU32;
 
 use bytes::Bytes;
+use quorate_model::Feature;
 use quorate_model::hash::Shard;
 use quorate_model::{NodeId, wire_enum, wire_struct};
 
-use super::placement;
 use super::purpose::role_for;
 use super::refusal::Refusal;
 use super::system::{Answer, CHAIN_COUNT_MAX, CHAIN_LENGTH_MAX, Chain, State};
@@ -36,12 +36,6 @@ use quorate_protocols::chain::Configuration;
 pub const NAME_BYTES_MAX: usize = 64;
 /// The longest prefix, in bytes.
 pub const PREFIX_BYTES_MAX: usize = 256;
-
-/// The feature level from which there are internal keyspaces.
-pub const INTERNAL_LEVEL: u32 = 4;
-
-/// The feature level from which a new keyspace avoids nodes that are down.
-pub const AVOIDING_LEVEL: u32 = 14;
 
 /// How a keyspace is replicated.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -202,7 +196,7 @@ impl State {
         founders.rotate_left(turn);
         let (revision, number) = (self.revision + 1, self.last_keyspace_number + 1);
         if wish.nodes.is_empty() || wish.is_internal() {
-            if self.level >= placement::LEVEL && wish.replication == Replication::Chain && !wish.is_internal() {
+            if Feature::Zones.is_on(self.level) && wish.replication == Replication::Chain && !wish.is_internal() {
                 let turn = (0..founders.len()).min_by_key(|at| self.led_count(founders[*at]));
                 founders.rotate_left(turn.unwrap_or(0));
             }
@@ -310,7 +304,7 @@ fn check(wish: &NewKeyspace, level: u32) -> Result<(), Refusal> {
     let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
     let is_name = (1..=NAME_BYTES_MAX).contains(&wish.name.len()) && wish.name.bytes().all(is_letter);
     let is_for_clients = is_name && wish.name != DEFAULT && (1..=PREFIX_BYTES_MAX).contains(&wish.prefix.len());
-    if !(is_for_clients || wish.is_internal() && level >= INTERNAL_LEVEL) {
+    if !(is_for_clients || wish.is_internal() && Feature::Workflows.is_on(level)) {
         return Err(Refusal::Name);
     }
     let is_twice = (1..wish.nodes.len()).any(|at| wish.nodes[..at].contains(&wish.nodes[at]));

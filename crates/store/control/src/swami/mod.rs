@@ -82,22 +82,19 @@ mod wire;
 pub use decide::{Decision, Observed, decide};
 pub use decider::Swami;
 pub use explanation::{Explanation, Finding};
-pub use keyspaces::{
-    AVOIDING_LEVEL, DEFAULT, INTERNAL_LEVEL, Keyspace, NAME_BYTES_MAX, NewKeyspace, PREFIX_BYTES_MAX, Replication,
-};
+pub use keyspaces::{DEFAULT, Keyspace, NAME_BYTES_MAX, NewKeyspace, PREFIX_BYTES_MAX, Replication};
 pub use moves::{Move, Pass, Stage, Step};
 pub use mutant::Mutant;
 pub use picture::{Harm, Picture, Trouble, Unfit};
 pub use quotas::UserQuota;
 pub use refusal::Refusal;
 pub use removal::Objection;
-pub use restored::RESTORED_LEVEL;
 pub use shard::{ReshardStep, Resharding, called};
 pub use system::{
     ADDRESS_BYTES_MAX, Addresses, Answer, CHAIN_COUNT_MAX, CHAIN_LENGTH_MAX, CHANGES_LEN_MAX, Chain, Command, Founded,
     NODE_COUNT_MAX, Query, Registered, State, System, Wanted,
 };
-pub use voters::{VOTERS_LEVEL, Voters, next_voters};
+pub use voters::{Voters, next_voters};
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

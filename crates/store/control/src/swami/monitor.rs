@@ -3,11 +3,12 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
+use quorate_model::Feature;
 use quorate_model::{Instant, NodeId};
 
 use super::decide::Observed;
 use super::system::Chain;
-use quorate_protocols::chain::membership::{Message, OFFER_LEVEL};
+use quorate_protocols::chain::membership::Message;
 use quorate_protocols::chain::{Change, Configuration};
 
 /// The leases and reports of the nodes of one chain.
@@ -133,7 +134,9 @@ impl ChainMonitor {
     pub fn news_for(&self, node: NodeId, configuration: &Configuration, level: u32) -> Message {
         let configuration = configuration.clone();
         match self.offer {
-            _ if level < OFFER_LEVEL || configuration.joiner() != Some(node) => Message::Configure(configuration),
+            _ if !Feature::JoinOffers.is_on(level) || configuration.joiner() != Some(node) => {
+                Message::Configure(configuration)
+            }
             Offer::To(epoch) => Message::Offer { configuration, epoch: Some(epoch) },
             Offer::Closed | Offer::Open => Message::Offer { configuration, epoch: None },
         }

@@ -2,10 +2,10 @@
 
 use alloc::vec::Vec;
 
+use quorate_model::Feature;
 use quorate_model::NodeId;
 
 use super::refusal::{Refusal, check};
-use super::removal::REVOCABLE_LEVEL;
 use super::system::{Addresses, Answer, NODE_COUNT_MAX, Registered, State, Wanted};
 
 impl Registered {
@@ -74,7 +74,7 @@ impl State {
     }
 
     pub(super) fn want(&mut self, node: NodeId, wanted: Wanted) -> Result<Answer, Refusal> {
-        let takes_back = wanted == Wanted::InService && self.level >= REVOCABLE_LEVEL;
+        let takes_back = wanted == Wanted::InService && Feature::RevocableRemovals.is_on(self.level);
         if self.node_mut(node)?.wanted == Wanted::Leaving && !takes_back {
             return Err(Refusal::Leaving(node));
         }

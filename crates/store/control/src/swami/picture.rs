@@ -8,8 +8,8 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::fmt;
 
+use quorate_model::Feature;
 use quorate_model::{NodeId, wire_enum, wire_struct};
-use quorate_protocols::mesh::LEVEL;
 
 use super::refusal::Refusal;
 use super::system::{Answer, State};
@@ -196,7 +196,7 @@ impl State {
             voters.leader == Some(node) && voters.nodes.iter().copied().filter(works).count() > voters.nodes.len() / 2
         });
         leads_voters
-            || self.level >= LEVEL
+            || Feature::Mesh.is_on(self.level)
                 && self.chains.iter().any(|(number, chain)| {
                     let others = chain.configuration.replicas().filter(works);
                     chain.configuration.replicas().any(|replica| replica == node)
@@ -206,8 +206,8 @@ impl State {
     }
 
     pub(super) fn set_picture(&mut self, picture: &Picture) -> Result<Answer, Refusal> {
-        if self.level < LEVEL {
-            return Err(Refusal::Level(LEVEL));
+        if !Feature::Mesh.is_on(self.level) {
+            return Err(Refusal::Level(Feature::Mesh.level()));
         }
         if self.picture == *picture {
             return Ok(Answer::Done { revision: self.revision }); // a repeated command

@@ -19,7 +19,7 @@
 //! | `Shift` | starts a move of a chain, or reorders its members | rebalancing is off; the keyspace is pinned or has changed; another one moves |
 //! | `Cancel` | ends the move of the last shift, so that the swami may choose any spare again | that move is over |
 //!
-//! A keyspace is *pinned* if an operator has named its nodes or its head. So is one from before [`LEVEL`], since nothing recorded who
+//! A keyspace is *pinned* if an operator has named its nodes or its head. So is one from before [`Feature::Zones`], since nothing recorded who
 //! chose its nodes.
 //!
 //! No command here adds or removes a member. A shift is a `Move`, or several `Lead`s in a row, which an operator may ask for at any time.
@@ -38,6 +38,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use quorate_model::Feature;
 use quorate_model::{NodeId, wire_enum, wire_struct};
 use quorate_protocols::chain::Change;
 
@@ -48,9 +49,6 @@ pub use plan::{Reason, Shift};
 pub use rebalancer::Rebalancer;
 pub use tolerance::{Part, Tolerance};
 pub use weights::{WEIGHING_INTERVAL, WriteMeter};
-
-/// The feature level from which the cluster knows zones, and rebalances.
-pub const LEVEL: u32 = 12;
 
 /// What the cluster knows for placing keyspaces.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -109,20 +107,20 @@ impl State {
     }
 
     pub(super) fn release(&mut self, number: u32) {
-        if self.level >= LEVEL {
+        if Feature::Zones.is_on(self.level) {
             self.placement.is_movable.insert(number, true);
         }
     }
 
     pub(super) fn pin(&mut self, number: u32) {
-        if self.level >= LEVEL {
+        if Feature::Zones.is_on(self.level) {
             self.placement.is_movable.insert(number, false);
         }
     }
 
     pub(super) fn change_placement(&mut self, command: &PlacementCommand) -> Result<Answer, Refusal> {
-        if self.level < LEVEL {
-            return Err(Refusal::Level(LEVEL));
+        if !Feature::Zones.is_on(self.level) {
+            return Err(Refusal::Level(Feature::Zones.level()));
         }
         match command {
             PlacementCommand::Zone(node, zone) => {

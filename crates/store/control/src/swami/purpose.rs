@@ -8,14 +8,13 @@
 //! A chain treats a member that does not fit like one that is drained: the member stays until another node has replaced it. While writes
 //! wait, a node without the role `store` may stand in. One without the role `workflow` never does, since it could not run the executions.
 
+use quorate_model::Feature;
 use quorate_model::{NodeId, wire_struct};
 pub use quorate_protocols::gossip::Roles;
 
 use super::refusal::Refusal;
 use super::system::{Answer, Registered, State};
 
-/// The feature level from which the cluster knows what its nodes are for.
-pub const LEVEL: u32 = 13;
 /// The name of the first shard of workflows, with which the names of all others begin.
 pub const WORKFLOWS: &str = "@workflows";
 
@@ -81,8 +80,8 @@ impl State {
     }
 
     pub(super) fn set_purpose(&mut self, node: NodeId, purpose: Purpose) -> Result<Answer, Refusal> {
-        if self.level < LEVEL {
-            return Err(Refusal::Level(LEVEL));
+        if !Feature::NodeRoles.is_on(self.level) {
+            return Err(Refusal::Level(Feature::NodeRoles.level()));
         }
         self.node_mut(node)?;
         self.purposes.insert(node, purpose);

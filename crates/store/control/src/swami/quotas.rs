@@ -8,7 +8,8 @@ use alloc::vec::Vec;
 use super::keyspaces::Replication;
 use super::refusal::Refusal;
 use super::system::{Answer, State};
-use crate::settings::{Setting, TENANTS_LEVEL, Value};
+use crate::settings::{Setting, Value};
+use quorate_model::Feature;
 
 /// The quota of one user, and what counts for it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -57,8 +58,8 @@ impl State {
     }
 
     pub(super) fn set_sizes(&mut self, sizes: &[(u32, u64)]) -> Result<Answer, Refusal> {
-        if self.level < TENANTS_LEVEL {
-            return Err(Refusal::Level(TENANTS_LEVEL));
+        if !Feature::Tenants.is_on(self.level) {
+            return Err(Refusal::Level(Feature::Tenants.level()));
         }
         let existing = sizes.iter().filter(|(number, _)| *number == 0 || self.keyspaces.contains_key(number));
         self.sizes.extend(existing.copied());
@@ -82,7 +83,7 @@ mod tests {
         let mut system = System::default();
         let nodes = [(NodeId(1), Addresses { peer: "p".into(), client: "c".into() })].into();
         system.apply(0, &Command::Found { nodes, chains: [].into() });
-        system.apply(0, &Command::Level(TENANTS_LEVEL));
+        system.apply(0, &Command::Level(Feature::Tenants.level()));
         for (name, prefix) in [("a", "/a/"), ("inner", "/a/b/"), ("other", "/b/")] {
             system.apply(0, &Command::Create(NewKeyspace::new(name, prefix, Replication::Chain, 1)));
         }

@@ -25,9 +25,6 @@ use super::placement::Part;
 use super::purpose::Roles;
 use super::system::{State, Wanted};
 
-/// The feature level from which a removal can be taken back.
-pub(super) const REVOCABLE_LEVEL: u32 = 15;
-
 /// Why a node cannot be removed now.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Objection {
@@ -97,6 +94,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use alloc::{format, vec};
+    use quorate_model::Feature;
 
     use quorate_model::Machine as _;
 
@@ -159,7 +157,7 @@ mod tests {
         let (mut system, node) = (cluster(3), NodeId(2));
         system.apply(0, &Command::Remove(node));
         assert_eq!(system.apply(0, &Command::Restore(node)), Answer::Refused(Refusal::Leaving(node)));
-        system.apply(0, &Command::Level(REVOCABLE_LEVEL));
+        system.apply(0, &Command::Level(Feature::RevocableRemovals.level()));
         assert_eq!(system.apply(0, &Command::Drain(node)), Answer::Refused(Refusal::Leaving(node)));
         system.apply(0, &Command::Restore(node));
         assert!(system.state().nodes[&node].is_in_service());

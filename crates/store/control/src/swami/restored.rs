@@ -14,13 +14,11 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
+use quorate_model::Feature;
 use quorate_model::NodeId;
 
 use super::keyspaces::Replication;
 use super::system::{CHAIN_LENGTH_MAX, Command, State};
-
-/// The feature level from which the state remembers how many copies a restored keyspace had.
-pub const RESTORED_LEVEL: u32 = 15;
 
 impl State {
     /// The numbers of all keyspaces, the default one first.
@@ -38,9 +36,9 @@ impl State {
         self.restored_copies.get(&number).copied().unwrap_or(nodes.len() as u32)
     }
 
-    /// Remembers that a keyspace which is on one node now had `copies`. Does nothing for a chain, and below [`RESTORED_LEVEL`].
+    /// Remembers that a keyspace which is on one node now had `copies`. Does nothing for a chain, and below [`Feature::RestoredCopies`].
     pub fn remember_copies(&mut self, number: u32, copies: u32) {
-        if self.level >= RESTORED_LEVEL && copies > 1 && !self.chains.contains_key(&number) {
+        if Feature::RestoredCopies.is_on(self.level) && copies > 1 && !self.chains.contains_key(&number) {
             self.restored_copies.insert(number, copies.min(CHAIN_LENGTH_MAX));
         }
     }
@@ -84,7 +82,7 @@ mod tests {
         let founded = Founded { wanted_len: 3, members: vec![NodeId(1)] };
         let mut system = System::default();
         system.apply(0, &Command::Found { nodes, chains: [(0, founded)].into() });
-        system.apply(0, &Command::Level(RESTORED_LEVEL));
+        system.apply(0, &Command::Level(Feature::RestoredCopies.level()));
         system.apply(0, &Command::Create(NewKeyspace::new("q", "/q/", Replication::Quorum, 3)));
         system.apply(0, &Command::Create(NewKeyspace::new("c", "/c/", Replication::Consensus, 3)));
         let alone = system.state().alone(NodeId(1), addresses(1), &BTreeMap::new());

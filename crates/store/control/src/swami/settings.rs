@@ -4,7 +4,8 @@ use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 
 use super::{Answer, CHAIN_COUNT_MAX, DEFAULT, Refusal, State};
-use crate::settings::{Change, Key, LEVEL, Scope, Setting, Settings, VALUES_LEN_MAX, Value, Values};
+use crate::settings::{Change, Key, Scope, Setting, Settings, VALUES_LEN_MAX, Value, Values};
+use quorate_model::Feature;
 
 const _: () = assert!(VALUES_LEN_MAX == 4 * CHAIN_COUNT_MAX, "each keyspace has room for four values");
 
@@ -29,8 +30,8 @@ impl State {
     /// # Errors
     /// When the feature level is too low, the keyspace, the user or the node is unknown, or there would be too many values.
     pub fn settings_after(&self, change: &Change) -> Result<Settings, Refusal> {
-        if self.level < LEVEL {
-            return Err(Refusal::Level(LEVEL)); // a snapshot would lose the change
+        if !Feature::ClusterSettings.is_on(self.level) {
+            return Err(Refusal::Level(Feature::ClusterSettings.level())); // a snapshot would lose the change
         }
         let mut next = Settings::clone(&self.settings);
         match change {
@@ -56,7 +57,7 @@ impl State {
     }
 
     /// Checks that it makes sense to take back the value of `key`. The value of a deleted keyspace can be taken back. The log does not
-    /// apply this check, since not all nodes of [`LEVEL`] know it.
+    /// apply this check, since not all nodes of [`Feature::ClusterSettings`] know it.
     ///
     /// # Errors
     /// When there is neither such a keyspace nor such a value.
@@ -115,7 +116,7 @@ mod tests {
 
     #[test]
     fn most_files_decide_unless_an_operator_has() {
-        let mut system = founded(LEVEL);
+        let mut system = founded(Feature::ClusterSettings.level());
         for (change, quota, why) in [
             (report(1, Some(5)), Some(5), "the first file"),
             (report(4, None), Some(5), "a silent file has no vote"),
@@ -134,7 +135,7 @@ mod tests {
 
     #[test]
     fn a_value_outlives_the_nodes_whose_files_named_it() {
-        let mut system = founded(LEVEL);
+        let mut system = founded(Feature::ClusterSettings.level());
         quota_after(&mut system, report(1, Some(5)));
         system.apply(0, &Command::Remove(NodeId(1)));
         assert_eq!(quota_after(&mut system, report(4, None)), Some(5));
@@ -143,7 +144,7 @@ mod tests {
 
     #[test]
     fn below_the_level_only_the_own_file_counts() {
-        let mut system = founded(LEVEL - 1);
+        let mut system = founded(Feature::ClusterSettings.level() - 1);
         assert!(matches!(system.apply(0, &Command::Settings(report(1, Some(5)))), Answer::Refused(_)));
         let own = [(QUOTA, Value::Bytes(7))].into();
         let key = Key { scope: Scope::Keyspace(DEFAULT.into()), ..QUOTA };

@@ -34,10 +34,11 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use quorate_model::Feature;
 use quorate_model::{DecodeError, Machine, NodeId, Wire};
 
 pub use super::command::{Answer, Command, Query};
-use super::keyspaces::{AVOIDING_LEVEL, Keyspace, Replication};
+use super::keyspaces::{Keyspace, Replication};
 use super::moves::Move;
 use super::picture::Picture;
 use super::placement::Placement;
@@ -340,7 +341,9 @@ impl Machine for System {
             Command::Sizes(sizes) => state.set_sizes(sizes),
             Command::Picture(picture) => state.set_picture(picture),
             Command::Create(wish) => state.create(wish, &[]),
-            Command::CreateAvoiding(..) if state.level < AVOIDING_LEVEL => Err(Refusal::Level(AVOIDING_LEVEL)),
+            Command::CreateAvoiding(..) if !Feature::AvoidingDownNodes.is_on(state.level) => {
+                Err(Refusal::Level(Feature::AvoidingDownNodes.level()))
+            }
             Command::CreateAvoiding(wish, down) => state.create(wish, down),
             Command::Delete(name) => state.delete(name),
             Command::Open(number) => state.open(*number),

@@ -18,8 +18,6 @@ use quorate_model::{NodeId, wire_enum, wire_struct};
 
 use super::{Addresses, Answer, Refusal, State};
 
-/// The feature level from which the log has tickets and a CA.
-pub const LEVEL: u32 = 3;
 /// The most tickets that are remembered. Those that are used or expired make room for new ones.
 pub const TICKET_COUNT_MAX: usize = 64;
 
@@ -274,6 +272,7 @@ wire_enum! { TrustRefusal, "trust refusal",
 mod tests {
     use alloc::string::ToString;
     use alloc::vec::Vec;
+    use quorate_model::Feature;
 
     use quorate_model::Wire;
 
@@ -293,7 +292,7 @@ mod tests {
 
     #[test]
     fn a_ticket_admits_one_node_in_time_and_tickets_are_bounded() {
-        let state = &mut State { level: LEVEL, ..State::default() };
+        let state = &mut State { level: Feature::Tickets.level(), ..State::default() };
         let add = |number: usize| AddTicket { digest: number.to_string(), now_ms: 0, expires_ms: 10 };
         let redeem = |now_ms, peer| Redeem { digest: "0".into(), now_ms, addresses: at(peer) };
         let refused = |why| Err(Refusal::Trust(why));
@@ -311,7 +310,7 @@ mod tests {
 
     #[test]
     fn each_stage_waits_for_all_nodes_and_a_removal_makes_a_change_due() {
-        let state = &mut State { level: LEVEL, ..State::default() };
+        let state = &mut State { level: Feature::Tickets.level(), ..State::default() };
         let (one, two) = (NodeId(1), NodeId(2));
         state.add(one, at("a"));
         state.add(two, at("b"));

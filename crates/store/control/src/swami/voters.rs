@@ -15,14 +15,12 @@
 
 use alloc::vec::Vec;
 
+use quorate_model::Feature;
 use quorate_model::{NodeId, wire_struct};
 
 use super::keyspaces::Replication;
 use super::refusal::Refusal;
 use super::system::{Answer, State};
-
-/// The feature level from which the default keyspace can be of the kind `consensus`.
-pub const VOTERS_LEVEL: u32 = 15;
 
 /// The voters of the default keyspace, as its leader has last reported them.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -56,7 +54,7 @@ impl State {
         self.voters = Some(Voters::first(self.members(0).to_vec()));
         self.chains.remove(&0);
         self.least_copies.remove(&0);
-        self.level = self.level.max(VOTERS_LEVEL);
+        self.level = self.level.max(Feature::DefaultConsensus.level());
     }
 
     /// Applies a leader's report.

@@ -4,18 +4,13 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use quorate_model::Feature;
 use quorate_model::{DecodeError, Reader, Wire, wire_enum, wire_struct};
 
 use super::picture::Picture;
-use super::placement::{self, Placement};
-use super::purpose;
-use super::restored::RESTORED_LEVEL;
+use super::placement::Placement;
 use super::system::{Addresses, Answer, Chain, Command, Founded, Registered, State, Wanted};
-use super::trust::{self, Trust};
-use super::voters::VOTERS_LEVEL;
-use crate::{auth, settings};
-use quorate_protocols::chain::membership;
-use quorate_protocols::mesh;
+use super::trust::Trust;
 
 wire_struct!(Addresses { peer, client });
 
@@ -34,7 +29,7 @@ const WITH_LEVEL: u64 = u64::MAX;
 
 impl Wire for State {
     fn encode(&self, out: &mut Vec<u8>) {
-        if self.level > 0 {
+        if Feature::StoredLevels.is_on(self.level) {
             WITH_LEVEL.encode(out);
             self.level.encode(out);
         }
@@ -46,37 +41,37 @@ impl Wire for State {
         self.keyspaces.encode(out);
         self.resharding.encode(out);
         self.moves.encode(out);
-        if self.level > 0 {
+        if Feature::Sleep.is_on(self.level) {
             self.resting.encode(out);
         }
-        if self.level >= auth::LEVEL {
+        if Feature::Users.is_on(self.level) {
             self.auth.encode(out);
         }
-        if self.level >= trust::LEVEL {
+        if Feature::Tickets.is_on(self.level) {
             self.trust.encode(out);
         }
-        if self.level >= membership::LEVEL {
+        if Feature::LeastCopies.is_on(self.level) {
             self.least_copies.encode(out);
         }
-        if self.level >= settings::LEVEL {
+        if Feature::ClusterSettings.is_on(self.level) {
             self.settings.encode(out);
         }
-        if self.level >= placement::LEVEL {
+        if Feature::Zones.is_on(self.level) {
             self.placement.encode(out);
         }
-        if self.level >= purpose::LEVEL {
+        if Feature::NodeRoles.is_on(self.level) {
             self.purposes.encode(out);
         }
-        if self.level >= settings::TENANTS_LEVEL {
+        if Feature::Tenants.is_on(self.level) {
             self.sizes.encode(out);
         }
-        if self.level >= mesh::LEVEL {
+        if Feature::Mesh.is_on(self.level) {
             self.picture.encode(out);
         }
-        if self.level >= VOTERS_LEVEL {
+        if Feature::DefaultConsensus.is_on(self.level) {
             self.voters.encode(out);
         }
-        if self.level >= RESTORED_LEVEL {
+        if Feature::RestoredCopies.is_on(self.level) {
             self.restored_copies.encode(out);
         }
     }
@@ -96,17 +91,17 @@ impl Wire for State {
             keyspaces: Wire::decode(input)?,
             resharding: Wire::decode(input)?,
             moves: Wire::decode(input)?,
-            resting: if level > 0 { Wire::decode(input)? } else { BTreeMap::new() },
-            auth: if level >= auth::LEVEL { Wire::decode(input)? } else { Arc::default() },
-            trust: if level >= trust::LEVEL { Wire::decode(input)? } else { Trust::default() },
-            least_copies: if level >= membership::LEVEL { Wire::decode(input)? } else { BTreeMap::new() },
-            settings: if level >= settings::LEVEL { Wire::decode(input)? } else { Arc::default() },
-            placement: if level >= placement::LEVEL { Wire::decode(input)? } else { Placement::default() },
-            purposes: if level >= purpose::LEVEL { Wire::decode(input)? } else { BTreeMap::new() },
-            sizes: if level >= settings::TENANTS_LEVEL { Wire::decode(input)? } else { BTreeMap::new() },
-            picture: if level >= mesh::LEVEL { Wire::decode(input)? } else { Picture::default() },
-            voters: if level >= VOTERS_LEVEL { Wire::decode(input)? } else { None },
-            restored_copies: if level >= RESTORED_LEVEL { Wire::decode(input)? } else { BTreeMap::new() },
+            resting: if Feature::Sleep.is_on(level) { Wire::decode(input)? } else { BTreeMap::new() },
+            auth: if Feature::Users.is_on(level) { Wire::decode(input)? } else { Arc::default() },
+            trust: if Feature::Tickets.is_on(level) { Wire::decode(input)? } else { Trust::default() },
+            least_copies: if Feature::LeastCopies.is_on(level) { Wire::decode(input)? } else { BTreeMap::new() },
+            settings: if Feature::ClusterSettings.is_on(level) { Wire::decode(input)? } else { Arc::default() },
+            placement: if Feature::Zones.is_on(level) { Wire::decode(input)? } else { Placement::default() },
+            purposes: if Feature::NodeRoles.is_on(level) { Wire::decode(input)? } else { BTreeMap::new() },
+            sizes: if Feature::Tenants.is_on(level) { Wire::decode(input)? } else { BTreeMap::new() },
+            picture: if Feature::Mesh.is_on(level) { Wire::decode(input)? } else { Picture::default() },
+            voters: if Feature::DefaultConsensus.is_on(level) { Wire::decode(input)? } else { None },
+            restored_copies: if Feature::RestoredCopies.is_on(level) { Wire::decode(input)? } else { BTreeMap::new() },
         })
     }
 }

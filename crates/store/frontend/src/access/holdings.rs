@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_control::auth::{Resource, Verb};
 use quorate_control::swami::{DEFAULT, State};
-use quorate_kv::{KeyValue, LeaseId, Revision, Span};
+use quorate_kv::{LeaseId, Revision, Span};
 use quorate_node::keyspace::LeaseTime;
 use quorate_node::mounts::Mount;
 use tokio::time::timeout;
@@ -21,9 +21,7 @@ use super::gate::Gate;
 use crate::auth::{Action, Need};
 use crate::error::{Error, Pending};
 use crate::offload_message;
-use crate::request::{
-    BROWSE_LEVEL, Call, Fits, LeasedRequest, LockQueues, NAMES_BYTES_MAX, QUEUES_LEVEL, Reply, Request, Right, typed,
-};
+use crate::request::{Call, Fits, LeasedRequest, LockQueues, NAMES_BYTES_MAX, Reply, Request, Right, typed};
 
 /// How long a keyspace other than the default one may take to answer for a page, on a fast network.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
@@ -53,7 +51,7 @@ impl Gate {
     ) -> Pending<'a, (u64, Vec<(LeaseId, i64)>)> {
         Box::pin(async move {
             self.admit(call, Action::Request(&Request::Leases)).await?;
-            self.router.browse(Request::Leased(0, LeasedRequest::Terms(from, len_max))).await
+            self.router.ask(Request::Leased(0, LeasedRequest::Terms(from, len_max))).await
         })
     }
 
@@ -99,25 +97,14 @@ impl Gate {
             self.admit(call, Action::Read(&span)).await?;
             let holder = self.topology.mounts.holding([&Span::Key(prefix.clone())]).ok().flatten();
             let keyspaces = self.keyspaces_with_leases(&span).await;
-            let (pages, unreached) = if self.topology.level() >= QUEUES_LEVEL {
-                self.gather(keyspaces, &LeasedRequest::Queues { prefix, from, len_max }).await
-            } else {
-                // One lock beyond the page shows that more follow.
-                let request = LeasedRequest::Places { prefix, from, len_max: len_max.saturating_add(1) };
-                let (places, unreached) = self.gather::<Vec<KeyValue>>(keyspaces, &request).await;
-                let paging =
-                    offload_message(move || places.into_iter().map(|all| LockQueues::of(all, b"", len_max)).collect());
-                let pages: Vec<_> = paging.await?;
-                (pages, unreached)
-            };
+            let (pages, unreached) = self.gather(keyspaces, &LeasedRequest::Queues { prefix, from, len_max }).await;
             let page = offload_message(move || LockQueues::merge(pages, len_max)).await?;
             let unreached = self.known_to(call, unreached, holder.as_ref().map_or(DEFAULT, Mount::called)).await?;
             Ok((page, unreached))
         })
     }
 
-    /// The store's revision, the time of a lease if it exists, and all its keys. Below feature level 8, these are only the keys in the
-    /// keyspaces that the answering node holds. From that level on the others are asked too, and skipped if they fail.
+    /// The store's revision, the time of a lease if it exists, and all its keys. A keyspace that does not answer is skipped.
     pub fn lease_with_keys<'a>(
         &'a self,
         call: &'a Call,
@@ -126,7 +113,7 @@ impl Gate {
         Box::pin(async move {
             let (revision, time, mut keys): (Revision, Option<LeaseTime>, Vec<Bytes>) =
                 self.ask(call, Request::TimeToLive(lease, true)).await?;
-            if time.is_none() || self.topology.level() < BROWSE_LEVEL {
+            if time.is_none() {
                 return Ok((revision, time, keys));
             }
             // Another node may have answered, so it is not known which keyspaces the answer covers besides the default one.
@@ -196,7 +183,9 @@ impl Gate {
     }
 
     async fn ask_briefly(&self, number: u32, request: LeasedRequest) -> Result<Reply, Error> {
-        let asking = self.router.answer_browsing(Request::Leased(number, request));
+        let call = Call::of_node();
+        let request = Request::Leased(number, request);
+        let asking = self.router.answer(&call, &request);
         if number == 0 {
             return asking.await;
         }

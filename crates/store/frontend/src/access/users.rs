@@ -6,8 +6,9 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures_util::future::{BoxFuture, join_all};
-use quorate_control::auth::{Access, Change, KeyRange, LEVEL, ROOT, Refusal, Role, Secret, Status, Table};
+use quorate_control::auth::{Access, Change, KeyRange, ROOT, Refusal, Role, Secret, Status, Table};
 use quorate_control::swami::{Answer, Command, State};
+use quorate_model::Feature;
 use quorate_model::NodeId;
 use quorate_node::membership::{Membership, Standing};
 use quorate_runtime::clock;
@@ -144,7 +145,7 @@ impl Users {
     pub(super) async fn commit(&self, change: Change) -> Result<Arc<State>, Error> {
         let level = match &change {
             Change::AddGrant(_, grant) | Change::RemoveGrant(_, grant) => grant.level(),
-            _ => LEVEL,
+            _ => Feature::Users.level(),
         };
         if !self.topology.reaches_level(level).await {
             return Err(Refusal::Level.into());
@@ -194,10 +195,8 @@ impl Users {
             let has_read = if node == self.topology.me() {
                 self.auth.read_again(&self.topology).await.is_ok()
             } else {
-                let outcome = self
-                    .peers
-                    .send_to_node_port(node, Traffic::Repeatable, &Call::of_node(), &Request::RefreshUsers)
-                    .await;
+                let outcome =
+                    self.peers.send(node, Traffic::Repeatable, &Call::of_node(), &Request::RefreshUsers).await;
                 matches!(outcome, Outcome::Answered(Ok(_)))
             };
             if has_read {

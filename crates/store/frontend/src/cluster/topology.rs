@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use quorate_control::swami::{self, AVOIDING_LEVEL, Answer, NewKeyspace, Replication, State};
+use quorate_control::swami::{self, Answer, NewKeyspace, Replication, State};
 use quorate_kv::{Revision, Span};
+use quorate_model::Feature;
 use quorate_model::NodeId;
 use quorate_node::keyspace::{Cluster as Decided, Keyspace, Refusal, is_counted_by, is_of_replica};
 use quorate_node::membership::Membership;
@@ -33,8 +34,6 @@ pub(crate) const REROUTE_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) const SILENT_AFTER: Duration = Duration::from_secs(1);
 /// How long a report waits for the `_system` log: three round trips of 300 ms.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(1);
-/// From this feature level of the cluster on, all nodes accept requests on their node ports.
-const NODE_PORTS_LEVEL: u32 = 2;
 
 /// A shorter delay is not worth moving what is under way.
 fn hanging_delay() -> Duration {
@@ -97,16 +96,16 @@ impl Topology {
         self.mounts.directory().borrow().state.level
     }
 
-    /// Whether the cluster has this feature level. Waits a moment, since a cluster raises its level soon after it was founded or upgraded.
+    /// Whether the cluster has this feature. Waits a moment, since a cluster raises its level soon after it was founded or upgraded.
+    pub async fn reaches(&self, feature: Feature) -> bool {
+        self.reaches_level(feature.level()).await
+    }
+
+    /// The same for all features of a level.
     pub async fn reaches_level(&self, level: u32) -> bool {
         let mut directory = self.mounts.directory();
         let reached = timeout(REROUTE_WAIT_MAX, directory.wait_for(|directory| directory.state.level >= level));
         reached.await.is_ok_and(|reached| reached.is_ok())
-    }
-
-    /// Whether a node of the previous release may be in the cluster.
-    pub fn may_have_previous_release(&self) -> bool {
-        self.level() < NODE_PORTS_LEVEL
     }
 
     /// Sends a command about nodes, chains and keyspaces to the configuration master.
@@ -123,7 +122,7 @@ impl Topology {
     /// As for [`Topology::decide`].
     pub fn create(&self, wish: NewKeyspace) -> Pending<'_, Answer, Refusal> {
         let down = self.down();
-        if down.is_empty() || self.level() < AVOIDING_LEVEL {
+        if down.is_empty() || !Feature::AvoidingDownNodes.is_on(self.level()) {
             self.decide(swami::Command::Create(wish))
         } else {
             self.decide(swami::Command::CreateAvoiding(wish, down))
@@ -297,16 +296,11 @@ impl Topology {
         keyspace.status().await.is_ok_and(|status| status.serving && status.head == self.cluster.member_id)
     }
 
-    /// Whether this node was removed from the cluster. Other nodes then answer its requests as those of any client.
+    /// Whether this node was removed from the cluster. Other nodes then refuse its requests.
     pub(crate) fn was_removed(&self) -> bool {
         let directory = self.mounts.directory();
         let state = &directory.borrow().state;
-        state.level >= NODE_PORTS_LEVEL && !state.nodes.contains_key(&self.me())
-    }
-
-    /// What marks a request as forwarded for a keyspace. A removed node leaves its requests unmarked.
-    pub(crate) fn forwarded_for(&self, number: u32) -> Option<u32> {
-        (!self.was_removed()).then_some(number)
+        state.was_removed(self.me())
     }
 
     /// Whether the keyspace with this number existed, and was deleted.

@@ -20,8 +20,6 @@ use self::distance::Distance;
 use crate::cluster::Topology;
 use crate::peers::Peers;
 
-/// From this feature level on, all nodes have journals.
-const LEVEL: u32 = 8;
 /// How often a node asks the next other node.
 const FETCH_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a client waits for the other nodes. A node that takes longer is named as unreached, and its events come with a later answer.
@@ -99,7 +97,7 @@ impl Journals {
 
     /// Returns whether this node has all events of that journal now.
     async fn fetch(&self, node: NodeId, within: Duration) -> bool {
-        let Some(journal) = Journal::of_process().filter(|_| self.topology.level() >= LEVEL) else { return false };
+        let Some(journal) = Journal::of_process() else { return false };
         let fetching = async {
             loop {
                 let answer = self.peers.events_after(node, journal.end().to_string()).await?;

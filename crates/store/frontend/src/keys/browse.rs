@@ -47,7 +47,7 @@ impl Keys {
         Box::pin(async move {
             self.gate.admit(call, Action::Read(&Span::Key(request.key.clone()))).await?;
             let permit = SHORT.take(COPIES_IN_MEMORY * HISTORY_BYTES_MAX).await?;
-            Ok((self.router.browse(Request::History(request)).await?, permit))
+            Ok((self.router.ask(Request::History(request)).await?, permit))
         })
     }
 
@@ -105,7 +105,7 @@ impl Keys {
         }
         let ask = |shard| {
             let request = NamesRequest { listing: listing.clone(), span: piece.clone(), shard };
-            self.router.browse::<Names>(Request::Names(Box::new(request)))
+            self.router.ask::<Names>(Request::Names(Box::new(request)))
         };
         let shards = self.topology.mounts.shards(piece);
         if shards.is_empty() {

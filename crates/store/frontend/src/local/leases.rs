@@ -4,6 +4,7 @@ use bytes::Bytes;
 use quorate_kv::lease::KEYS_AT_ONCE;
 use quorate_kv::lock;
 use quorate_kv::{Command, KeyValue, LeaseId, Refused};
+use quorate_model::Feature;
 use quorate_node::keyspace::{Keyspace, Refusal, View};
 use quorate_node::mounts::Mount;
 
@@ -11,7 +12,7 @@ use crate::auth::random;
 use crate::cluster::Topology;
 use crate::declined::Declined;
 use crate::error::Error;
-use crate::request::{LeasedRequest, LockQueues, NAMES_BYTES_MAX, ROUTED_LEVEL, Reply, by_lock, typed};
+use crate::request::{LeasedRequest, LockQueues, NAMES_BYTES_MAX, Reply, by_lock, typed};
 use crate::stores::{Stores, propose_in_turn, read_offloaded};
 
 /// How many random ids may turn out to be taken before a grant fails.
@@ -54,7 +55,7 @@ pub(super) async fn renew(topology: &Topology, lease: LeaseId) -> Result<Reply, 
 async fn while_member<T>(topology: &Topology, asking: impl Future<Output = Result<T, Refusal>>) -> Result<T, Declined> {
     tokio::select! {
         biased;
-        () = topology.until_left(0, topology.me()), if topology.level() >= ROUTED_LEVEL => Err(Declined::NotHere),
+        () = topology.until_left(0, topology.me()), if Feature::RoutedRequests.is_on(topology.level()) => Err(Declined::NotHere),
         answer = asking => Ok(answer?),
     }
 }

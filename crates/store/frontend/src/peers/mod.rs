@@ -1,5 +1,4 @@
-//! The client side of forwarding: sends requests to other nodes over connections to their node ports or, where those
-//! are not accepted, to their client ports.
+//! The client side of forwarding: sends requests to other nodes over connections to their node ports.
 //!
 //! | file | what |
 //! |------|------|
@@ -16,7 +15,6 @@ mod term;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, stream};
 use http::{HeaderValue, Request as HttpRequest, Response};
@@ -29,7 +27,7 @@ use quorate_runtime::net::{Exchange, Tls};
 use quorate_runtime::recorder;
 
 use crate::cluster::Topology;
-use crate::error::{Error, Pending};
+use crate::error::Error;
 use crate::limits::http2::UNREAD_BYTES;
 use crate::limits::{LONG, MemoryPermit};
 use crate::request::{
@@ -56,27 +54,15 @@ pub type AnswerStream<T> = BoxStream<'static, Result<T, Error>>;
 /// The requests of a watch stream at another node.
 pub type RequestStream = BoxStream<'static, WatchRequest>;
 
-/// Sends requests to the client port of another node.
-pub trait ClientPorts: Send + Sync {
-    /// Sends one request, and waits for its outcome.
-    fn send<'a>(&'a self, peer: &'a Peer, call: &'a Call, request: &'a Request) -> BoxFuture<'a, Outcome>;
-    /// Opens a watch stream.
-    fn watch(&self, peer: &Peer, listener: Listener, requests: RequestStream)
-    -> Pending<'_, AnswerStream<WatchAnswer>>;
-    /// Observes an election.
-    fn observe(&self, peer: &Peer, call: &Call, name: &Bytes) -> Pending<'_, AnswerStream<LeaderEvent>>;
-}
-
 /// This gateway's connections to the frontends of other nodes.
 pub struct Peers {
     topology: Arc<Topology>,
     exchange: Option<Exchange<Message>>,
-    client_ports: Option<Arc<dyn ClientPorts>>,
     connections: Connections,
 }
 
 /// The outcome of a request to another node.
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// The node answered the request, or refused it.
     Answered(Result<Reply, Error>),
     /// The node did not receive the request.
@@ -88,31 +74,13 @@ pub enum Outcome {
 }
 
 impl Peers {
-    /// Reaches node ports through `exchange`, and client ports through `client_ports`.
-    pub(crate) fn new(
-        topology: Arc<Topology>,
-        exchange: Option<Exchange<Message>>,
-        client_ports: Option<Arc<dyn ClientPorts>>,
-    ) -> Self {
-        Self { topology, exchange, client_ports, connections: Connections::default() }
+    /// Reaches node ports through `exchange`.
+    pub(crate) fn new(topology: Arc<Topology>, exchange: Option<Exchange<Message>>) -> Self {
+        Self { topology, exchange, connections: Connections::default() }
     }
 
     /// Sends a request to another node, and waits for its outcome.
-    pub(crate) async fn send(&self, peer: &Peer, traffic: Traffic, call: &Call, request: &Request) -> Outcome {
-        match self.client_ports() {
-            Some(client) => client.send(peer, call, request).await,
-            None => self.send_to_node_port(peer.node, traffic, call, request).await,
-        }
-    }
-
-    /// The same for a request that the port for clients does not have.
-    pub(crate) async fn send_to_node_port(
-        &self,
-        node: NodeId,
-        traffic: Traffic,
-        call: &Call,
-        request: &Request,
-    ) -> Outcome {
+    pub(crate) async fn send(&self, node: NodeId, traffic: Traffic, call: &Call, request: &Request) -> Outcome {
         let retry = request.retry();
         let Some(mut connection) = self.connection(node, traffic).await else { return Outcome::Unsent };
         let body = single_message(encode_message(&(call.clone(), request.clone())));
@@ -195,9 +163,6 @@ impl Peers {
         listener: Listener,
         requests: RequestStream,
     ) -> Result<AnswerStream<WatchAnswer>, Error> {
-        if let Some(client) = self.client_ports() {
-            return client.watch(peer, listener, requests).await;
-        }
         let requests = requests.map(|request| encode_message(&request));
         let body = message_stream(stream::iter([encode_message(&listener)]).chain(requests));
         self.open_stream(peer.node, traffic, WATCH, body).await
@@ -215,9 +180,6 @@ impl Peers {
         call: &Call,
         name: &Bytes,
     ) -> Result<AnswerStream<LeaderEvent>, Error> {
-        if let Some(client) = self.client_ports() {
-            return client.observe(peer, call, name).await;
-        }
         self.open_stream(
             peer.node,
             Traffic::Repeatable,
@@ -225,18 +187,6 @@ impl Peers {
             single_message(encode_message(&(call.clone(), name.clone()))),
         )
         .await
-    }
-
-    /// The client ports of other nodes, if this node sends requests there instead of to their node ports. It does so
-    /// while nodes of the previous release may be in the cluster, and after it was removed from the cluster: its former
-    /// peers accept nothing from it on their node ports. With TLS on either port it never does, since the requests would
-    /// travel in plain text.
-    fn client_ports(&self) -> Option<&dyn ClientPorts> {
-        let mut urls = self.topology.cluster.members.iter().flat_map(|member| &member.client_urls);
-        let is_used = (self.topology.may_have_previous_release() || self.topology.was_removed())
-            && !self.dials_tls()
-            && !urls.any(|url| url.starts_with("https://"));
-        self.client_ports.as_deref().filter(|_| is_used)
     }
 
     async fn connection(&self, node: NodeId, traffic: Traffic) -> Option<Connection> {
@@ -250,6 +200,9 @@ impl Peers {
         path: &str,
         body: Body,
     ) -> Result<AnswerStream<T>, Error> {
+        if self.topology.was_removed() {
+            return Err(Error::Removed);
+        }
         let mut connection = self.connection(node, traffic).await.ok_or(Error::NoLeader)?;
         let response = connection.sender.send_request(post(path, body)).await.map_err(|_| Error::NoLeader)?;
         Ok(Messages::of(response.into_body(), ANSWER_BYTES_MAX).answers())
@@ -264,7 +217,7 @@ fn post(path: &str, body: Body) -> HttpRequest<Body> {
 ///
 /// # Errors
 /// When the answer does not fit into this node's memory, now or ever.
-pub async fn reserve_for_answer(bytes: usize) -> Result<Option<MemoryPermit>, Error> {
+async fn reserve_for_answer(bytes: usize) -> Result<Option<MemoryPermit>, Error> {
     if bytes <= UNREAD_BYTES as usize {
         return Ok(None);
     }

@@ -29,8 +29,6 @@ use tokio::time::{Instant, timeout_at};
 use super::Peers;
 use crate::cluster::Topology;
 
-/// From this feature level on, all nodes understand announcements.
-const LEVEL: u32 = 5;
 /// How long an announcement may delay calls. It covers a new connection and a request at round trips of 300 ms.
 const ANSWER_WITHIN: Duration = Duration::from_millis(1_500);
 /// The pause before a member is asked again whose connection is not open yet.
@@ -76,7 +74,7 @@ impl Term {
 
     fn announce_in_turn(&self, known: u64) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            if self.topology.level() < LEVEL || self.topology.state().voters.is_some() {
+            if self.topology.state().voters.is_some() {
                 return self.topology.keyspace.on_announced_term(known);
             }
             let turn = Arc::clone(&self.announcing).lock_owned().await;

@@ -6,8 +6,6 @@ use quorate_model::{wire_enum, wire_struct};
 
 use super::Shard;
 
-/// From this feature level on, nodes send each other these requests, and watchers that [skip](super::WatchSpec::skips_inner) keyspaces.
-pub const BROWSE_LEVEL: u32 = 8;
 /// A page of names ends when they have this many bytes.
 pub(crate) const NAMES_BYTES_MAX: usize = 256 << 10;
 /// A page of a history ends when it has this many bytes.
@@ -129,7 +127,7 @@ pub enum LeasedRequest {
         /// Of how many locks, by their names.
         len_max: u32,
     },
-    /// The same as [`LeasedRequest::Places`], as a page that is bounded in bytes. From feature level 9 on.
+    /// The same as [`LeasedRequest::Places`], as a page that is bounded in bytes.
     Queues {
         /// What their keys begin with.
         prefix: Bytes,

@@ -28,11 +28,12 @@ use quorate_kv::lock::{Mode, Place};
 use quorate_kv::share::{Copied, Leaving};
 use quorate_kv::version::Versions;
 use quorate_kv::{Alarm, Command, LeaseId, Op, Range, Reshard, Span, Txn};
+use quorate_model::Feature;
 use quorate_model::{wire_enum, wire_struct};
 use quorate_node::keyspace::View;
 
-pub use browse::{BROWSE_LEVEL, History, HistoryRequest, LeasedRequest, Listing, Name, Names, NamesRequest, Selection};
 pub(crate) use browse::{HISTORY_BYTES_MAX, NAMES_BYTES_MAX};
+pub use browse::{History, HistoryRequest, LeasedRequest, Listing, Name, Names, NamesRequest, Selection};
 pub use caller::{Caller, Connection};
 pub(crate) use caller::{Counted, Credentials, Token, author_text};
 pub use events::Events;
@@ -40,8 +41,8 @@ pub(crate) use events::event_bytes;
 pub use maintenance::{Checksum, Maintenance};
 pub use of_nodes::{BranchRequest, InternalRequest};
 pub(crate) use of_nodes::{LeaseCheck, Right};
+pub(crate) use queues::by_lock;
 pub use queues::{LockQueue, LockQueues};
-pub(crate) use queues::{QUEUES_LEVEL, by_lock};
 pub(crate) use reply::{Deleted, Outline, Written, is_txn_slow_to_encode, kvs_bytes, txn_bytes};
 pub use reply::{
     Granted, LeaderEvent, Pages, RangeReply, Reply, StreamedRange, TxnReply, WholeRange, are_slow_to_encode,
@@ -51,9 +52,6 @@ pub(crate) use typed::{Locked, expected};
 pub use versions::{VersionsFound, VersionsReply, VersionsRequest};
 pub(crate) use watch::NO_WATCH_ID;
 pub use watch::{Listener, WatchAnswer, WatchEnd, WatchRequest, WatchSpec};
-
-/// From this feature level on, nodes forward renewals, maintenance and reads of versions.
-pub(crate) const ROUTED_LEVEL: u32 = 15;
 
 /// The context of a request: the options that its client sent along, and whether another node forwarded it.
 #[derive(Clone, Debug, Default)]
@@ -293,7 +291,7 @@ impl Request {
 
     /// Whether other nodes may get the request while the cluster has this feature level. The senders of older requests check it themselves.
     pub(crate) fn is_known_at(&self, level: u32) -> bool {
-        level >= ROUTED_LEVEL
+        Feature::RoutedRequests.is_on(level)
             || !matches!(self, Self::RenewLease(_) | Self::Maintain(..) | Self::Versions(..) | Self::Turn(_))
     }
 

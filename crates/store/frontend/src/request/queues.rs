@@ -7,8 +7,6 @@ use quorate_kv::KeyValue;
 use quorate_kv::lock::Place;
 use quorate_model::wire_struct;
 
-/// From this feature level on, nodes ask each other for [`LockQueues`]. Below it they send all places of the locks that are asked for.
-pub(crate) const QUEUES_LEVEL: u32 = 9;
 /// A page ends when it has this many bytes, and so does each queue in it.
 const BYTES_MAX: usize = 1 << 20;
 /// What a place counts besides its key and its value.

@@ -27,7 +27,8 @@ use crate::cluster::{Peer, REROUTE_WAIT_MAX, SILENT_AFTER};
 use crate::declined::Declined;
 use crate::error::Error;
 use crate::peers::{DIAL_MAX, Outcome, Traffic};
-use crate::request::{Call, ROUTED_LEVEL, Reply, Request, Retry};
+use crate::request::{Call, Reply, Request, Retry};
+use quorate_model::Feature;
 
 /// How long a request pauses between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -55,11 +56,9 @@ pub(super) struct Forwarding<'f> {
 impl<'f> Forwarding<'f> {
     pub fn new(router: &'f Router, call: &'f Call, request: Request) -> Self {
         // Below that level, a member would ignore the id of a write to an internal keyspace.
-        let heeds_id = router.topology.level() >= ROUTED_LEVEL || !matches!(request, Request::Internal(..));
-        let may_have_id = request.retry() == Retry::WithId
-            && heeds_id
-            && call.operation_id.is_none()
-            && !router.topology.was_removed();
+        let heeds_id =
+            Feature::RoutedRequests.is_on(router.topology.level()) || !matches!(request, Request::Internal(..));
+        let may_have_id = request.retry() == Retry::WithId && heeds_id && call.operation_id.is_none();
         Self {
             router,
             call,
@@ -94,6 +93,9 @@ impl<'f> Forwarding<'f> {
 
     /// Sends the request to the other members of the keyspace, one after the other. `None` says to try again at this node.
     async fn try_other_members(&mut self) -> Result<Option<Reply>, Error> {
+        if self.router.topology.was_removed() {
+            return Err(Error::Removed);
+        }
         let number = self.router.number_for(&self.request)?;
         if self.may_have_id && self.id.is_none() {
             self.id = self.router.in_flight.begin();
@@ -203,8 +205,8 @@ impl<'f> Forwarding<'f> {
     }
 
     async fn send(&self, number: u32, peer: &Peer) -> Outcome {
-        let call = Call { forwarded_for: self.router.topology.forwarded_for(number), ..self.call_for(number) };
+        let call = Call { forwarded_for: Some(number), ..self.call_for(number) };
         let traffic = if self.may_resend(number) { Traffic::Repeatable } else { Traffic::Unrepeatable };
-        self.router.peers.send(peer, traffic, &call, &self.request).await
+        self.router.peers.send(peer.node, traffic, &call, &self.request).await
     }
 }

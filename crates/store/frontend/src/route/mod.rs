@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use quorate_kv::{Command, Done, Span};
 use quorate_logging::Stage;
+use quorate_model::Feature;
 
 use crate::cluster::Topology;
 use crate::declined::Declined;
@@ -19,9 +20,7 @@ use crate::error::{Error, Pending};
 use crate::local::Local;
 use crate::peers::Peers;
 use crate::queueing::{self, Steps};
-use crate::request::{
-    BROWSE_LEVEL, Call, Fits, ROUTED_LEVEL, RangeReply, RangeRequest, Reply, Request, Written, typed,
-};
+use crate::request::{Call, Fits, RangeReply, RangeRequest, Reply, Request, Written, typed};
 use forwarding::Forwarding;
 use ids::InFlight;
 
@@ -43,8 +42,7 @@ impl Router {
     /// Answers any request.
     pub async fn answer(&self, call: &Call, request: &Request) -> Result<Reply, Error> {
         // Otherwise one member takes all steps of a wait.
-        let takes_steps =
-            || call.forwarded_for.is_none() && self.topology.level() >= ROUTED_LEVEL && !self.topology.was_removed();
+        let takes_steps = || call.forwarded_for.is_none() && Feature::RoutedRequests.is_on(self.topology.level());
         match request {
             Request::Lock(request) if takes_steps() => Ok(Box::pin(queueing::lock(self, call, request)).await?),
             Request::Campaign { name, lease, value } if takes_steps() => {
@@ -60,29 +58,6 @@ impl Router {
     /// Answers a request of this node itself, with the type of reply that the request has.
     pub async fn ask<T: Fits<Reply>>(&self, request: Request) -> Result<T, Error> {
         typed(self.answer(&Call::of_node(), &request).await?)
-    }
-
-    /// Like [`Router::ask`], for a request that nodes know from [`BROWSE_LEVEL`] on.
-    pub async fn browse<T: Fits<Reply>>(&self, request: Request) -> Result<T, Error> {
-        typed(self.answer_browsing(request).await?)
-    }
-
-    /// Answers a request that nodes know from [`BROWSE_LEVEL`] on. Below that level, only this node may answer it.
-    pub fn answer_browsing(&self, request: Request) -> Pending<'_, Reply> {
-        Box::pin(async move {
-            let call = Call::of_node();
-            if self.topology.level() < BROWSE_LEVEL {
-                self.topology.awake(self.number_for(&request)?).await;
-                match self.local.answer(&call, &request).await {
-                    Err(Declined::NotHere) => {}
-                    done => return Ok(done?),
-                }
-                if !self.topology.reaches_level(BROWSE_LEVEL).await {
-                    return Err(Error::NotUpgraded);
-                }
-            }
-            self.answer(&call, &request).await
-        })
     }
 
     /// Like [`Router::answer`] for a range, and without an allocation if this node answers.

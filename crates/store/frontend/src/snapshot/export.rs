@@ -31,7 +31,7 @@ impl Snapshots {
         loop {
             let mut opened = begun(self.export_locally(shard).await).await;
             for peer in self.topology.others_with(shard.number) {
-                if opened.is_err() && !self.topology.may_have_previous_release() {
+                if opened.is_err() {
                     opened = begun(self.peers.export_at(&peer, shard).await).await;
                 }
             }

@@ -49,12 +49,6 @@ pub enum SnapshotError {
          `quorate snapshot save --without {0}`"
     )]
     Keyspace(String, Error),
-    /// Nodes of the previous release export no keyspaces.
-    #[error(
-        "no snapshot was saved, because keyspace {0} is on other nodes, and the cluster is not upgraded yet: ask one of those, or leave it \
-         out with `quorate snapshot save --without {0}`"
-    )]
-    NotUpgraded(String),
     /// A key that moves between shards could be missed.
     #[error("no snapshot was saved, because the shards of keyspace {0} are changing: try again when that is done")]
     Resharding(String),
@@ -154,10 +148,10 @@ impl Snapshots {
                 match self.open(saved).await {
                     Ok(pieces) => {
                         let copied = self.copy(pieces, saved, writer).await;
-                        writer = copied.map_err(|error| self.blame(saved, &before, error))?;
+                        writer = copied.map_err(|error| blame(saved, error))?;
                     }
                     Err(_) if may_lack => lacking.push(saved.name.clone()),
-                    Err(error) => return Err(self.blame(saved, &before, error.into())),
+                    Err(error) => return Err(blame(saved, error.into())),
                 }
             }
             let after = self.topology.newest_state().await?;
@@ -177,20 +171,6 @@ impl Snapshots {
             };
             Ok(on_thread(finish).await?)
         })
-    }
-
-    /// Names the keyspace in an error of the cluster.
-    fn blame(&self, saved: &SavedKeyspace, state: &State, error: SnapshotError) -> SnapshotError {
-        match error {
-            SnapshotError::Cluster(_) if saved.number == 0 => error,
-            SnapshotError::Cluster(_)
-                if self.topology.may_have_previous_release() && !state.has_part(saved.number, self.topology.me()) =>
-            {
-                SnapshotError::NotUpgraded(saved.wish.name.clone())
-            }
-            SnapshotError::Cluster(error) => SnapshotError::Keyspace(saved.wish.name.clone(), error),
-            error => error,
-        }
     }
 
     async fn open(&self, saved: &SavedKeyspace) -> Result<AnswerStream<Piece>, Error> {
@@ -245,4 +225,12 @@ async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Sen
     let (done, result) = oneshot::channel();
     std::thread::Builder::new().name("backup".into()).spawn(move || drop(done.send(work())))?;
     result.await.map_err(io::Error::other)?
+}
+
+/// Names the keyspace in an error of the cluster.
+fn blame(saved: &SavedKeyspace, error: SnapshotError) -> SnapshotError {
+    match error {
+        SnapshotError::Cluster(error) if saved.number > 0 => SnapshotError::Keyspace(saved.wish.name.clone(), error),
+        error => error,
+    }
 }

@@ -28,7 +28,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_kv::{Command, Revision, Txn, prepared};
+use quorate_kv::{Command, Revision, Txn};
+use quorate_model::Feature;
 use quorate_node::metrics::Metrics;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -80,7 +81,7 @@ impl Transactions {
         if !self.key_branches(&txn, None).is_ok_and(|branches| branches.count() > 1) {
             return Err(refusal);
         }
-        if !self.topology.reaches_level(prepared::LEVEL).await {
+        if !self.topology.reaches(Feature::TwoPhaseCommit).await {
             return Err(refusal);
         }
         if Command::Txn(txn.clone()).payload_bytes() > self.request_bytes_max {

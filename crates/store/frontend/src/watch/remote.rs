@@ -285,7 +285,7 @@ impl Relay {
             others.retain(|peer| is_heard(peer.node));
         }
         let peer = others.swap_remove(attempt.checked_rem(others.len())?);
-        let listener = Listener { forwarded_for: self.watches.topology.forwarded_for(self.number), ..self.listener };
+        let listener = Listener { forwarded_for: Some(self.number), ..self.listener };
         let traffic = if self.gossips() { Traffic::Unrepeatable } else { Traffic::Repeatable };
         let opening = self.watches.peers.watch_at(&peer, traffic, listener, outgoing.boxed());
         let answers = tokio::select! {

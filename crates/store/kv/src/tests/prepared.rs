@@ -4,17 +4,18 @@ use alloc::boxed::Box;
 use alloc::vec;
 use core::num::NonZeroU32;
 
+use quorate_model::Feature;
 use quorate_model::codec::assert_bytes;
 use quorate_model::hash::Shard;
 
 use super::*;
 use crate::once::SharedId;
-use crate::prepared::{BRANCHES_MAX, Branch, Commit, LEVEL};
+use crate::prepared::{BRANCHES_MAX, Branch, Commit};
 use crate::share::{Copied, Leaving};
 
 fn store() -> Store {
     let mut store = Store::default();
-    answer(&mut store, Command::Level(LEVEL));
+    answer(&mut store, Command::Level(Feature::TwoPhaseCommit.level()));
     store
 }
 

@@ -32,9 +32,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, ensure};
 use futures_util::future::LocalBoxFuture;
-use quorate_http_client::grpc::Dialer;
 use quorate_model::NodeId;
-use quorate_runtime::net::{self, AskError, HelloError, NetConfig, Security};
+use quorate_runtime::net::{self, HelloError, NetConfig, Security};
 use tokio::time::timeout;
 
 pub use agreement::Agreement;
@@ -44,8 +43,6 @@ pub use lone_founder::listen_before_founding;
 use crate::config::Config;
 use crate::question::Question;
 use crate::registration::{Newcomer, Welcome};
-use quorate_etcd_messages::etcdserverpb::MemberListRequest;
-use quorate_etcd_messages::etcdserverpb::cluster_client::ClusterClient;
 
 /// The mark in the data folder of a node that `node join` has created: it is new.
 const NEW: &str = "new";
@@ -226,32 +223,12 @@ async fn any_says_it_has_run(config: &Config, security: &Security) -> anyhow::Re
     let mut answer = Err(anyhow!("there is no other node"));
     for member in config.others() {
         let asked = timeout(ANSWER_TIMEOUT, question.ask(config, security, NodeId(member.id), &member.peer)).await;
-        answer = match asked.unwrap_or(Err(HelloError::Silent.into())) {
-            Err(AskError::EarlierRelease) => {
-                has_run_by_client_port(&member.client, config.node).await.with_context(|| member.client.clone())
-            }
-            answer => answer.with_context(|| member.peer.clone()),
-        };
+        answer = asked.unwrap_or(Err(HelloError::Silent.into())).with_context(|| member.peer.clone());
         if answer.is_ok() {
             break;
         }
     }
     answer
-}
-
-/// Whether the cluster at `address` has decided that `node` has run. For nodes of the previous release.
-async fn has_run_by_client_port(address: &str, node: u32) -> anyhow::Result<bool> {
-    let dialer = Dialer::new(address, None, ANSWER_TIMEOUT)?.answer_timeout(ANSWER_TIMEOUT);
-    let mut cluster = ClusterClient::new(dialer.connect().await?);
-    // This never changes back, so a node that knows it can answer alone. A linearizable answer may need the vote of the node that is
-    // starting.
-    for linearizable in [false, true] {
-        let list = cluster.member_list(MemberListRequest { linearizable }).await?.into_inner();
-        if list.members.iter().any(|member| member.id == u64::from(node) && !member.client_ur_ls.is_empty()) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 /// Asks the pod at `address` for the number of the pod of `config`. A pod that is not registered gets a new one, after the pod at `after`.

@@ -1,6 +1,7 @@
 //! The key `default_keyspace`: how the founders want the default keyspace to be replicated.
 
-use quorate_control::swami::{Replication, VOTERS_LEVEL};
+use quorate_control::swami::Replication;
+use quorate_model::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::Config;
@@ -41,11 +42,12 @@ impl Config {
     }
 
     pub(crate) fn check_default_keyspace(&self) -> Result<(), String> {
-        let is_held_back = self.feature_level_max.is_some_and(|max| max < VOTERS_LEVEL);
+        let is_held_back = self.feature_level_max.is_some_and(|max| !Feature::DefaultConsensus.is_on(max));
         if is_held_back && self.default_replication() == Replication::Consensus {
             return Err(format!(
-                "a default keyspace of the kind `consensus` needs feature level {VOTERS_LEVEL}: take `feature_level_max` out of the \
-                 configuration"
+                "a default keyspace of the kind `consensus` needs {}: take `feature_level_max` out of the \
+                 configuration",
+                Feature::DefaultConsensus
             ));
         }
         Ok(())

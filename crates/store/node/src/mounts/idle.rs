@@ -9,6 +9,7 @@
 use std::time::Duration;
 
 use quorate_control::swami::Command;
+use quorate_model::Feature;
 use quorate_protocols::paxos::log::Request;
 
 use super::instance::NodeContext;
@@ -25,7 +26,7 @@ pub(super) async fn run(context: NodeContext) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let state = context.directory.borrow().state.clone();
-        if state.level < 1 {
+        if !Feature::Sleep.is_on(state.level) {
             continue; // some nodes would not understand the report
         }
         let (mut idle, mut used) = (Vec::new(), Vec::new());

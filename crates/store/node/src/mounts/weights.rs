@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate_control::swami::placement::{LEVEL, PlacementCommand, WEIGHING_INTERVAL, WriteMeter};
+use quorate_control::swami::placement::{PlacementCommand, WEIGHING_INTERVAL, WriteMeter};
 use quorate_control::swami::{Command, State};
+use quorate_model::Feature;
 use quorate_protocols::paxos::log::Request;
 use quorate_runtime::clock;
 
@@ -31,7 +32,7 @@ pub(super) async fn run(context: NodeContext) {
                 weights.push((number, weight));
             }
         }
-        if state.level >= LEVEL && !weights.is_empty() {
+        if Feature::Zones.is_on(state.level) && !weights.is_empty() {
             context.system.submit_to_system(Request::Command(Command::Placement(PlacementCommand::Weigh(weights))));
         }
     }

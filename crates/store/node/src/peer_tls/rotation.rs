@@ -9,8 +9,9 @@
 
 use anyhow::bail;
 use futures_util::{StreamExt as _, stream};
-use quorate_control::swami::trust::{self, Ca, Stage, TrustCommand};
+use quorate_control::swami::trust::{Ca, Stage, TrustCommand};
 use quorate_control::swami::{Command, State};
+use quorate_model::Feature;
 use quorate_protocols::paxos::log::Request;
 use quorate_runtime::clock;
 use quorate_runtime::net::AskError;
@@ -47,7 +48,7 @@ impl Rotation<'_> {
         let me = self.config.node_id();
         // Until TLS is required, nothing shows that the other nodes were given the same secret.
         let takes_part =
-            state.level >= trust::LEVEL && state.nodes.contains_key(&me) && self.tls.security().requires_tls();
+            Feature::Tickets.is_on(state.level) && state.nodes.contains_key(&me) && self.tls.security().requires_tls();
         let Some(ring) = self.tls.secrets().ca.filter(|_| takes_part) else { return Ok(()) };
         let now_ms = clock::wall_ms();
         // A removed node must keep its links for as long as it votes.

@@ -10,10 +10,9 @@ use anyhow::{Context, bail};
 use quorate_backup::{Checksum, SavedKeyspace, SavedSettings, Snapshot, Totals, damaged};
 use quorate_control::auth::{self, Table as Auth};
 use quorate_control::settings::{self, Settings};
-use quorate_control::swami::{
-    Answer, CHAIN_LENGTH_MAX, Command, Founded, INTERNAL_LEVEL, NewKeyspace, RESTORED_LEVEL, Replication, System,
-};
+use quorate_control::swami::{Answer, CHAIN_LENGTH_MAX, Command, Founded, NewKeyspace, Replication, System};
 use quorate_kv::Revision;
+use quorate_model::Feature;
 use quorate_model::time::HybridTime;
 use quorate_model::{Machine as _, Pid, Process as _, Wire as _};
 use quorate_protocols::abd;
@@ -169,11 +168,11 @@ impl NewCluster {
         if saved == SavedSettings::default() {
             return Ok(()); // the cluster stays at a level that nodes of earlier releases can join
         }
-        if self.config.feature_level_max.is_some_and(|max| max < settings::LEVEL) {
+        if self.config.feature_level_max.is_some_and(|max| !Feature::ClusterSettings.is_on(max)) {
             tracing::warn!(
                 "the settings in the snapshot are not restored, since they need feature level {}: put them into the files of the \
                  nodes, or restore without `feature_level_max`",
-                settings::LEVEL
+                Feature::ClusterSettings.level()
             );
             return Ok(());
         }
@@ -182,7 +181,7 @@ impl NewCluster {
             tracing::warn!("rates and the quotas of users are not restored: restore without `feature_level_max`");
             saved.commanded.retain(|key, _| !is_too_new(key));
         }
-        let level = saved.commanded.keys().map(settings::Key::level).max().unwrap_or(settings::LEVEL);
+        let level = saved.commanded.keys().map(settings::Key::level).max().unwrap_or(Feature::ClusterSettings.level());
         decide(&mut self.system, &Command::Level(level))?;
         for (old_number, copies) in saved.least_copies {
             // A keyspace that was created while the snapshot was saved is not in it.
@@ -237,8 +236,9 @@ impl NewCluster {
             state.choose_consensus();
             self.copies.insert(0, wanted_len);
         }
-        if !self.copies.is_empty() && self.config.feature_level_max.is_none_or(|max| max >= RESTORED_LEVEL) {
-            state.level = state.level.max(RESTORED_LEVEL);
+        if !self.copies.is_empty() && self.config.feature_level_max.is_none_or(|max| Feature::RestoredCopies.is_on(max))
+        {
+            state.level = state.level.max(Feature::RestoredCopies.level());
             self.copies.iter().for_each(|(number, copies)| state.remember_copies(*number, *copies));
         }
         self.store.finish(me, replication, self.bump)?;
@@ -256,13 +256,10 @@ impl NewCluster {
     fn create(&mut self, saved: &SavedKeyspace) -> anyhow::Result<u32> {
         let node_count = if saved.wish.replication == Replication::Chain { saved.wish.node_count } else { 1 };
         if saved.wish.is_internal() {
-            if self.config.feature_level_max.is_some_and(|max| max < INTERNAL_LEVEL) {
-                bail!(
-                    "{} needs feature level {INTERNAL_LEVEL}: take `feature_level_max` out of the configuration",
-                    saved.name
-                );
+            if self.config.feature_level_max.is_some_and(|max| !Feature::Workflows.is_on(max)) {
+                bail!("{} needs {}: take `feature_level_max` out of the configuration", saved.name, Feature::Workflows);
             }
-            decide(&mut self.system, &Command::Level(INTERNAL_LEVEL))?;
+            decide(&mut self.system, &Command::Level(Feature::Workflows.level()))?;
         }
         let wish = NewKeyspace { node_count, nodes: Vec::new(), quorums: None, ..saved.wish.clone() };
         decide(&mut self.system, &Command::Create(wish))?;

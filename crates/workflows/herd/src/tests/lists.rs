@@ -1,12 +1,13 @@
 //! Lists and counts: what they answer, and how many keys they read for it.
 
 use quorate_kv::{Op, Span};
+use quorate_model::Feature;
 
 use super::*;
 use crate::layout::Id;
-use crate::record::{Indexed, THIRD_VERSION_LEVEL};
+use crate::record::Indexed;
 
-const OLD_LEVEL: u32 = THIRD_VERSION_LEVEL - 1;
+const OLD_LEVEL: u32 = Feature::ThirdExecutions.level() - 1;
 
 /// An engine that does nothing in the background, so that all reads are the test's.
 fn idle_engine(level: u32) -> (Arc<MemoryCluster>, Herd) {
@@ -101,12 +102,12 @@ async fn stop(herd: &Herd, name: impl std::fmt::Display) {
 
 #[tokio::test]
 async fn a_search_reads_about_as_many_keys_as_it_returns() {
-    let (cluster, herd) = idle_engine(THIRD_VERSION_LEVEL);
+    let (cluster, herd) = idle_engine(Feature::ThirdExecutions.level());
     let mut all = Vec::from_iter((0..5_000).map(|at| summary(format!("job-{at}"), at, Status::Succeeded)));
     all[3].status = Status::Failed;
     all[4].status = Status::Running;
     all[5].redrive_count = 1;
-    store_summaries(&herd, THIRD_VERSION_LEVEL, &all).await;
+    store_summaries(&herd, Feature::ThirdExecutions.level(), &all).await;
     let any = Filter::default;
     // Beside two keys for each execution, a search may read the number of shards.
     let searches = [
@@ -161,11 +162,11 @@ async fn searches_and_counts_cost_the_same_among_ten_times_the_executions() {
     ];
     // For each filter, the reads and the keys of a search and of a count.
     let costs_among = async |count: u64| {
-        let (cluster, herd) = idle_engine(THIRD_VERSION_LEVEL);
+        let (cluster, herd) = idle_engine(Feature::ThirdExecutions.level());
         let times = MIDDLE - count / 2..MIDDLE + count / 2;
         let mut all = Vec::from_iter((0..10).map(|at| summary(format!("rare-{at}"), at, Status::Failed)));
         all.extend(times.map(|at| summary(format!("job-{at}"), at, Status::Succeeded)));
-        store_summaries(&herd, THIRD_VERSION_LEVEL, &all).await;
+        store_summaries(&herd, Feature::ThirdExecutions.level(), &all).await;
         let spent = || (super::exchanges::costs(&cluster)[0], keys_read(&cluster));
         let mut costs = Vec::new();
         for filter in &filters {
@@ -205,10 +206,10 @@ async fn indexes_give_the_same_answers_as_a_scan_whatever_share_is_indexed() {
         named("é"),
     ];
     for unindexed in [0, 5, 120, 240] {
-        let (_, herd) = idle_engine(THIRD_VERSION_LEVEL);
+        let (_, herd) = idle_engine(Feature::ThirdExecutions.level());
         let mut all = Vec::from_iter((0..240).map(draw));
         store_summaries(&herd, OLD_LEVEL, &all[..unindexed]).await;
-        store_summaries(&herd, THIRD_VERSION_LEVEL, &all[unindexed..]).await;
+        store_summaries(&herd, Feature::ThirdExecutions.level(), &all[unindexed..]).await;
         all.sort_by_key(|one| (!one.started, Id::of(&one.arn)));
         for filter in &filters {
             let wanted = Vec::from_iter(all.iter().filter(|one| filter.accepts(one)));
@@ -242,7 +243,7 @@ async fn executions_of_an_earlier_level_are_listed_before_during_and_after_the_b
     let (page, cursor) = herd.executions(&["machine"], &any, None, 10).await.expect("the store answers");
     assert_eq!(cursor, Some(format!("{}-{}", page[9].started, Id::of(&page[9].arn))), "as earlier releases write it");
 
-    cluster.set_level(THIRD_VERSION_LEVEL);
+    cluster.set_level(Feature::ThirdExecutions.level());
     cluster.lose_every(7);
     let fill = async {
         while list_keys(&cluster)[0] > 0 {
@@ -267,7 +268,7 @@ async fn executions_of_an_earlier_level_are_listed_before_during_and_after_the_b
     cluster.set_level(OLD_LEVEL);
     start(&herd, "late", &waits).await;
     stop(&herd, "waits").await;
-    cluster.set_level(THIRD_VERSION_LEVEL);
+    cluster.set_level(Feature::ThirdExecutions.level());
     for left in [1, 0] {
         keys_read(&cluster);
         assert_eq!(all_pages(&herd, &["machine"], &with(Status::Running), 10).await, ["late"]);
@@ -285,7 +286,7 @@ async fn the_backfill_names_an_execution_that_it_cannot_read_and_indexes_the_oth
     let damaged = herd.load(&arn(3)).await.expect("the store answers").expect("it has started");
     let (shard, damage) = (herd.shard_with(&damaged), crate::store::put(crate::layout::record(damaged.id), "{"));
     shard.write(Vec::new(), vec![damage]).await.expect("the store answers");
-    cluster.set_level(THIRD_VERSION_LEVEL);
+    cluster.set_level(Feature::ThirdExecutions.level());
     assert_eq!(backfill(&herd).await, 9);
     let round = herd.backfill(shard).await.expect("the store answers");
     assert_eq!((round.count, round.failure.map(|(id, _)| id)), (0, Some(damaged.id)));
@@ -293,10 +294,10 @@ async fn the_backfill_names_an_execution_that_it_cannot_read_and_indexes_the_oth
 
 #[tokio::test]
 async fn an_end_a_redrive_and_a_removal_leave_no_stale_key() {
-    for level in [OLD_LEVEL, THIRD_VERSION_LEVEL] {
+    for level in [OLD_LEVEL, Feature::ThirdExecutions.level()] {
         let (cluster, herd) = idle_engine(level);
         start(&herd, "one", &sequence(&[task(json!({}))])).await;
-        cluster.set_level(THIRD_VERSION_LEVEL);
+        cluster.set_level(Feature::ThirdExecutions.level());
         let is_only = async |status: Status, is_redriven| {
             assert_eq!(list_keys(&cluster), [0, 1, 1, 1]);
             let filter = Filter { is_redriven: Some(is_redriven), ..with(status) };

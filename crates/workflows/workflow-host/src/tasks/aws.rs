@@ -9,6 +9,7 @@ use quorate_aws::{Answer, Aws, Call, Error, Key, KeySource, Names, Operation, Se
 use quorate_frontend::Frontend;
 use quorate_frontend::auth::{Caller, Identity};
 use quorate_herd::Invocation;
+use quorate_model::Feature;
 use quorate_node::config::{AwsConfig, WorkflowsConfig};
 use quorate_states_language::definition::{Pattern, Resource};
 use quorate_states_language::execution::CallFailure;
@@ -17,11 +18,6 @@ use serde_json::Value;
 
 use super::integrations::OpenDatasets;
 use super::{call_of, insist};
-
-/// From this feature level on, all nodes keep the role of a task for its compensation.
-const ROLES_LEVEL: u32 = 10;
-/// From this feature level on, a map run reads its dataset window by window.
-const STREAMS_LEVEL: u32 = 10;
 
 pub(crate) struct AwsTasks {
     pub client: Aws,
@@ -73,16 +69,16 @@ impl AwsTasks {
 
     /// Fails while a node could drop the role of a task, which would then be undone with the node's own key.
     pub async fn permit_roles(&self) -> Result<(), CallFailure> {
-        if self.frontend.topology.reaches_level(ROLES_LEVEL).await {
+        if self.frontend.topology.reaches(Feature::TaskRoles).await {
             return Ok(());
         }
-        let cause = format!("`Credentials` needs feature level {ROLES_LEVEL}: upgrade all nodes");
+        let cause = format!("`Credentials` needs {}: upgrade all nodes", Feature::TaskRoles);
         Err(CallFailure::new("Quorate.Unsupported", cause))
     }
 
     /// Gives a cluster that has just been founded a moment to reach the feature level from which map runs stream.
     pub async fn wait_for_streams(&self) {
-        self.frontend.topology.reaches_level(STREAMS_LEVEL).await;
+        self.frontend.topology.reaches(Feature::StreamedMapRuns).await;
     }
 
     /// Fails unless the service is configured, and the author may use its key.

@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use quorate_frontend::{Error, Frontend, RangeRequest};
 use quorate_herd::{Error as HerdError, Herd, Invocation};
 use quorate_kv::{KeyValue, Range, Txn};
+use quorate_model::Feature;
 use quorate_states_language::execution::{CallFailure, UNSUPPORTED};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -15,8 +16,6 @@ use tokio::time::timeout;
 
 use super::{call_of, insist, parameters};
 
-/// From this feature level on, every node can run these tasks. Below it, a node that cannot undo a change might take the execution over.
-const SERVICES_LEVEL: u32 = 11;
 /// How long a cluster that has just been founded gets to reach that level. A client that stores a definition waits meanwhile.
 const LEVEL_WAIT_MAX: Duration = Duration::from_secs(3);
 
@@ -96,11 +95,8 @@ impl<'t> ServiceTask<'t> {
 }
 
 pub(super) async fn check_level(frontend: &Frontend) -> Result<(), CallFailure> {
-    if timeout(LEVEL_WAIT_MAX, frontend.topology.reaches_level(SERVICES_LEVEL)).await == Ok(true) {
+    if timeout(LEVEL_WAIT_MAX, frontend.topology.reaches(Feature::ServiceTasks)).await == Ok(true) {
         return Ok(());
     }
-    Err(CallFailure::new(
-        UNSUPPORTED,
-        format!("tasks on services need feature level {SERVICES_LEVEL}: upgrade all nodes"),
-    ))
+    Err(CallFailure::new(UNSUPPORTED, format!("tasks on services need {}: upgrade all nodes", Feature::ServiceTasks)))
 }

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_control::swami::placement::{Cause, Part};
-use quorate_frontend::Unanswered;
 use quorate_model::NodeId;
 use quorate_node::keyspace::Cluster;
 use serde::{Deserialize, Serialize};
@@ -51,11 +50,11 @@ pub(super) struct Presence {
 }
 
 impl Presence {
-    /// `presumed` are alive in gossip, and have not answered. Of a node that was not asked, gossip is all that is known.
+    /// `presumed` are alive in gossip, and have not answered.
     pub(super) fn of(answers: &Answers<OwnStatus>, presumed: &BTreeSet<u32>) -> Self {
         let with_data = answers.answered.iter().filter(|(_, own)| own.chains.has_data()).map(|(node, _)| node);
         let possible: BTreeSet<_> = with_data.chain(presumed).copied().map(NodeId).collect();
-        let asked_in_vain = answers.unanswered.iter().filter(|silent| silent.cause != Some(Unanswered::Upgrading));
+        let asked_in_vain = answers.unanswered.iter();
         Self { certain: &possible - &asked_in_vain.map(|silent| NodeId(silent.node)).collect(), possible }
     }
 }

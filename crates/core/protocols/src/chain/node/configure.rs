@@ -25,6 +25,7 @@
 
 use alloc::vec::Vec;
 
+use quorate_model::Feature;
 use quorate_model::{Context, Machine, NodeId, Pid};
 
 use super::super::configuration::Configuration;
@@ -78,7 +79,7 @@ impl<M: Machine> Node<M> {
         if next.is_member(self.me) && is_outside && !self.breaks(Mutant::TakesLostPlace) {
             // We are listed as a member but have no record of joining, so our disk was lost. We get no lease, so the swami removes us, and
             // then we join again. A swami that has no copy to spare needs our word that we have nothing.
-            if self.level >= membership::LEVEL {
+            if Feature::LeastCopies.is_on(self.level) {
                 let empty = membership::Message::Empty { prefix_len: next.prefix_len() };
                 for swami in &self.swamis {
                     cx.send(*swami, PeerMessage::Membership(empty.clone()).into());
@@ -297,13 +298,13 @@ impl<M: Machine> Node<M> {
 
     /// Whether a swami wants the joiner as a member. A slow joiner is not invited, and only follows.
     fn is_joiner_invited(&self) -> bool {
-        let reports_pace = self.level >= membership::LEVEL && self.wanted_term().is_some();
+        let reports_pace = Feature::LeastCopies.is_on(self.level) && self.wanted_term().is_some();
         !reports_pace || self.invited == self.configuration.prefix_len()
     }
 
     /// An index beyond which nothing is committed, as far as we, the tail, know one.
     fn commit_bound(&self) -> Option<u64> {
-        if self.level < membership::LEVEL {
+        if !Feature::LeastCopies.is_on(self.level) {
             return self.knows_commits().then_some(self.committed);
         }
         // A joiner may have to replace a dead member, without which we cannot find out what is committed. But earlier tails and our own

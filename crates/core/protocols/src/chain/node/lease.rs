@@ -20,6 +20,7 @@
 use alloc::boxed::Box;
 use core::time::Duration;
 
+use quorate_model::Feature;
 use quorate_model::time::Staleness;
 use quorate_model::{Context, Instant, Machine, Pid};
 
@@ -27,7 +28,6 @@ use super::super::membership::{self, Asked};
 use super::super::message::{PeerMessage, Timer};
 use super::position::Position;
 use super::{Fault, Mutant, Node};
-use crate::mesh;
 use crate::operation::{Condition, Read};
 
 /// How often per term a node renews its lease. Two requests may be lost.
@@ -89,7 +89,7 @@ impl<M: Machine> Node<M> {
 
     /// What to send to the swamis. A member that has lost its data asks for no lease: the swami then removes it, and it may join again.
     fn lease_request(&self, now: Instant) -> Option<membership::Message> {
-        let has_level = self.level >= membership::LEVEL;
+        let has_level = Feature::LeastCopies.is_on(self.level);
         // A node outside the chain asks too, so that the swami knows that it is available. Its disk may have been lost, so it claims no
         // configuration.
         let is_outside = matches!(self.position, Position::Outside);
@@ -97,12 +97,12 @@ impl<M: Machine> Node<M> {
         if self.is_member() && matches!(self.fault, Some(Fault::LostOwn { .. } | Fault::CannotCopy)) {
             return has_level.then_some(membership::Message::Empty { prefix_len });
         }
-        if self.level < mesh::LEVEL && self.syncs.hangs(now) {
+        if !Feature::Mesh.is_on(self.level) && self.syncs.hangs(now) {
             return None; // the swami may be of the previous release, which removes only a silent member
         }
         let asked = Asked { epoch: self.epoch, at: now };
         let is_answered = self.read_lease.is_answered(now);
-        Some(if self.level >= mesh::LEVEL {
+        Some(if Feature::Mesh.is_on(self.level) {
             membership::Message::Report(Box::new(self.report(asked, prefix_len)))
         } else if has_level {
             membership::Message::RenewAt { asked, prefix_len, is_answered, pace: self.pace(now), makes_way: false }
@@ -151,7 +151,7 @@ impl<M: Machine> Node<M> {
     pub(super) fn serve(&mut self, read: Read<M::Query>, cx: &mut Context<'_, Self>) {
         if self.may_read(cx.now) {
             self.answer_read(read, cx);
-        } else if self.level >= membership::LEVEL && !self.breaks(Mutant::NeedsLease) {
+        } else if Feature::LeastCopies.is_on(self.level) && !self.breaks(Mutant::NeedsLease) {
             self.confirm(read, cx);
         }
     }

@@ -6,10 +6,11 @@
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
+use quorate_model::Feature;
 use quorate_model::codec::checksum;
 use quorate_model::{Context, Instant, Machine};
 
-use super::super::membership::{self, Asked, Pace, Report};
+use super::super::membership::{Asked, Pace, Report};
 use super::super::message::Record;
 use super::Node;
 use crate::operation::{LocalMessage, SyncTimer};
@@ -112,7 +113,7 @@ impl<M: Machine> Node<M> {
         if let Some(sent) = self.syncs.timer.repeat(TIMED_EVERY, cx.now) {
             cx.send(cx.me, LocalMessage::Synced { sent }.into());
         }
-        let was_slow = !self.syncs.slow.is_empty() && self.level >= membership::LEVEL;
+        let was_slow = !self.syncs.slow.is_empty() && Feature::LeastCopies.is_on(self.level);
         if was_slow && !self.is_member() && self.syncs.is_idle_for(TIMED_EVERY, cx.now) {
             cx.append(self, Record::Epoch(self.epoch));
             self.time_records(cx);

@@ -4,6 +4,7 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
+use quorate_model::Feature;
 use quorate_model::{Context, Machine};
 
 use super::super::link::Receiver;
@@ -136,7 +137,7 @@ impl<M: Machine> Node<M> {
 
     /// Whether the predecessor may be of the previous release, which gives up its place if we do not answer.
     pub(super) fn may_be_timed(&self) -> bool {
-        self.options.joins_time_out && self.level < crate::mesh::LEVEL
+        self.options.joins_time_out && !Feature::Mesh.is_on(self.level)
     }
 
     fn send_committed(&self, cx: &mut Context<'_, Self>) {

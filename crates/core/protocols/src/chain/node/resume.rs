@@ -22,11 +22,11 @@
 //!
 //! Rejected: keeping only the last checkpoint, which needs no marks. The tail would send tens of megabytes for one missed write.
 
+use quorate_model::Feature;
 use quorate_model::{Context, Machine};
 
 use super::super::configuration::Configuration;
 use super::super::log::Log;
-use super::super::membership::LEVEL;
 use super::super::message::{Mark, OperationId, PeerMessage, Record};
 use super::position::Position;
 use super::{Mutant, Node};
@@ -51,7 +51,7 @@ pub(super) struct Marks {
 impl<M: Machine> Node<M> {
     /// Whether all nodes know marks and probes. A mark in the log proves that before the host has told us the level.
     pub(super) fn may_resume(&self) -> bool {
-        self.level >= LEVEL || self.marks.newest.is_some()
+        Feature::LeastCopies.is_on(self.level) || self.marks.newest.is_some()
     }
 
     /// The operation at `index`, if we know it.

@@ -1,4 +1,4 @@
-//! `quorate lease` on etcd's API. `--output json` prints etcd's answers with their headers, and nodes of earlier releases have only this API.
+//! `quorate lease` on etcd's API. `--output json` prints etcd's answers with their headers, and etcd itself has only this API.
 
 use std::time::Duration;
 

@@ -1,12 +1,12 @@
 //! `quorate lease`: keys that are deleted when nobody renews their lease any more.
 //!
-//! The commands use `/v1/leases`. `etcd` has the same commands on etcd's API, for JSON and for nodes of earlier releases.
+//! The commands use `/v1/leases`. `etcd` has the same commands on etcd's API, for JSON and for etcd itself.
 
 mod etcd;
 
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -119,9 +119,7 @@ async fn show(remote: &Remote, lease: i64) -> anyhow::Result<Lines> {
             Err(error) if status_of(&error) == Some(StatusCode::NOT_FOUND) => bail!(no_lease(lease)),
             Err(error) => return Err(error),
         };
-        if page.unreached.contains(DEFAULT) {
-            return Ok(None); // during an upgrade, a node without that keyspace forwards only etcd's request
-        }
+        ensure!(!page.unreached.contains(DEFAULT), "the default keyspace did not answer: try again");
         if lines.is_empty() {
             let left_s = page.row.left_ms.unwrap_or(0) / 1_000;
             lines.push(times_line(lease, left_s, in_seconds(page.row.term_ms)).into());
@@ -142,15 +140,7 @@ async fn list(remote: &Remote) -> anyhow::Result<Lines> {
     let mut lines = Vec::new();
     let mut next = Some(format!("{LEASES_PATH}?limit={PAGE_LEN}&terms_only=true"));
     while let Some(path) = next {
-        let page: LeasePage = match get(remote, &path).await {
-            Ok(Some(page)) => page,
-            Ok(None) => return Ok(None),
-            // The feature level is too low, or the node's release lacks `terms_only`.
-            Err(error) if matches!(status_of(&error), Some(StatusCode::CONFLICT | StatusCode::BAD_REQUEST)) => {
-                return Ok(None);
-            }
-            Err(error) => return Err(error),
-        };
+        let Some(page) = get::<LeasePage>(remote, &path).await? else { return Ok(None) };
         lines.extend(page.leases.into_iter().map(|row| Line::from(row.lease)));
         next = page.next;
     }

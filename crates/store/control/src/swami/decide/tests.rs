@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 use super::super::moves::{Move, Stage};
 use super::super::system::Addresses;
 use super::*;
+use quorate_model::Feature;
 use quorate_protocols::chain::Configuration;
-use quorate_protocols::chain::membership::LEVEL;
 
 const CHAIN: u32 = 7;
 
@@ -111,7 +111,7 @@ fn each_row_of_the_table_decides_as_it_says() {
 
 /// The same state at the feature level that knows least copies.
 fn keeping(state: State) -> State {
-    State { level: LEVEL, ..state }
+    State { level: Feature::LeastCopies.level(), ..state }
 }
 
 fn slow(slow: &[u32], observed: Observed) -> Observed {

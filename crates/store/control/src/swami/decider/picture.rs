@@ -3,8 +3,8 @@
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 
+use quorate_model::Feature;
 use quorate_model::{Context, Instant, NodeId};
-use quorate_protocols::mesh;
 use quorate_protocols::operation::Request;
 
 use super::super::picture::{Picture, Trouble, Unfit};
@@ -38,7 +38,7 @@ impl Swami {
             self.judge(0, cx.now); // only for people: voters go on without the unfit ones by themselves
         }
         let (Phase::Deciding(deciding), Some(patience)) = (&mut self.phase, &self.patience) else { return };
-        if deciding.state.level < mesh::LEVEL || cx.now < deciding.publishes_at {
+        if !Feature::Mesh.is_on(deciding.state.level) || cx.now < deciding.publishes_at {
             return;
         }
         let (chains, asleep) = (&deciding.state.chains, &deciding.asleep);

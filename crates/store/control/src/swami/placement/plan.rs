@@ -26,11 +26,12 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
+use quorate_model::Feature;
 use quorate_model::{NodeId, wire_enum, wire_struct};
 use quorate_protocols::chain::Change;
 
 use super::super::keyspaces::Keyspace;
-use super::super::purpose::{self, Roles, role_for};
+use super::super::purpose::{Roles, role_for};
 use super::super::system::{CHAIN_LENGTH_MAX, State};
 use super::zones::without;
 
@@ -315,7 +316,7 @@ impl<'a> Layout<'a> {
 
     /// The chains that follow rows 2, 3 and 5.
     fn shared_chains(&self) -> impl Iterator<Item = (&u32, &Vec<NodeId>)> {
-        let knows_calls = self.state.level >= purpose::LEVEL;
+        let knows_calls = Feature::NodeRoles.is_on(self.state.level);
         let is_shared = move |keyspace: &Keyspace| {
             !keyspace.is_internal() || (knows_calls && role_for(&keyspace.name) == Roles::WORKFLOW)
         };

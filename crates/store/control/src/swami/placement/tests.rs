@@ -7,11 +7,12 @@ use alloc::string::ToString as _;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use quorate_model::Feature;
 use quorate_model::{Instant, Machine as _, NodeId, Wire as _};
 use quorate_protocols::chain::Change;
 
 use super::super::decide::{Decision, Observed, decide};
-use super::super::keyspaces::{AVOIDING_LEVEL, NewKeyspace, Replication};
+use super::super::keyspaces::{NewKeyspace, Replication};
 use super::super::picture::{Trouble, Unfit};
 use super::super::purpose::{self, Purpose, Roles};
 use super::super::refusal::Refusal;
@@ -48,7 +49,7 @@ impl Scene {
         let first = (1..=3).map(|node| (NodeId(node), addresses(node))).collect();
         let chains = [(0, Founded { wanted_len: 3, members: nodes(&[1, 2, 3]) })].into();
         scene.apply(&Command::Found { nodes: first, chains });
-        scene.apply(&Command::Level(purpose::LEVEL));
+        scene.apply(&Command::Level(Feature::NodeRoles.level()));
         scene.place(PlacementCommand::Begin { is_default_movable: true });
         zones.chars().for_each(|zone| scene.add_node(zone));
         scene
@@ -175,8 +176,11 @@ fn a_new_keyspace_avoids_a_node_that_is_down_unless_its_zone_has_no_other() {
     let create = |name: &str, down: &[u32]| {
         Command::CreateAvoiding(NewKeyspace::new(name, format!("{name}/"), Replication::Quorum, 3), nodes(down))
     };
-    assert_eq!(scene.system.apply(0, &create("one", &[4])), Answer::Refused(Refusal::Level(AVOIDING_LEVEL)));
-    scene.apply(&Command::Level(AVOIDING_LEVEL));
+    assert_eq!(
+        scene.system.apply(0, &create("one", &[4])),
+        Answer::Refused(Refusal::Level(Feature::AvoidingDownNodes.level()))
+    );
+    scene.apply(&Command::Level(Feature::AvoidingDownNodes.level()));
     for down in [4, 5] {
         assert_eq!(scene.apply(&create("one", &[down])), Answer::Created { keyspace: 1 }, "a request may be repeated");
         assert_eq!(scene.state().members(1), nodes(&[5, 6, 1]));
@@ -311,12 +315,12 @@ fn an_upgraded_cluster_shifts_nothing_and_the_operator_overrules_a_late_founder(
     let mut system = System::default();
     let first = (1..=3).map(|node| (NodeId(node), addresses(node))).collect();
     system.apply(0, &Command::Found { nodes: first, chains: BTreeMap::new() });
-    system.apply(0, &Command::Level(LEVEL - 1));
+    system.apply(0, &Command::Level(Feature::Zones.level() - 1));
     system.apply(0, &Command::Create(NewKeyspace::new("old", "old/", Replication::Chain, 3)));
     let switch = |is_on| Command::Placement(PlacementCommand::Switch(is_on));
-    assert_eq!(system.apply(0, &switch(true)), Answer::Refused(Refusal::Level(LEVEL)));
+    assert_eq!(system.apply(0, &switch(true)), Answer::Refused(Refusal::Level(Feature::Zones.level())));
     assert_eq!(State::from_bytes(system.state().to_bytes()).as_ref(), Ok(system.state()));
-    system.apply(0, &Command::Level(LEVEL));
+    system.apply(0, &Command::Level(Feature::Zones.level()));
     assert!(!system.state().rebalances() && !system.state().is_movable(1));
     system.apply(0, &switch(false));
     system.apply(0, &Command::Placement(PlacementCommand::Begin { is_default_movable: true }));

@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_kv::{Alarm, AlarmKind, Command, Revision};
+use quorate_model::Feature;
 use quorate_model::{Instant, NodeId};
 use quorate_protocols::chain::Request;
 use quorate_runtime::host::AdapterContext;
@@ -158,7 +159,8 @@ impl LogAdapter {
             return;
         }
         let member = self.member(cx);
-        if self.is_head(cx) && member.machine().view().level() >= 1 && member.members().len() > 1 {
+        if self.is_head(cx) && Feature::Comparisons.is_on(member.machine().view().level()) && member.members().len() > 1
+        {
             self.comparison.due = Some(cx.now + every);
             self.order(Chore::Comparison, Command::Compare, cx);
         }

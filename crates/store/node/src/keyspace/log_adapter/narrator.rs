@@ -344,8 +344,9 @@ fn listed(nodes: &[NodeId], separator: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use quorate_control::swami::placement::{self, PlacementCommand};
+    use quorate_control::swami::placement::PlacementCommand;
     use quorate_control::swami::{Addresses, Command, Founded, Picture, System};
+    use quorate_model::Feature;
     use quorate_model::Machine as _;
 
     use super::*;
@@ -401,7 +402,7 @@ mod tests {
     #[test]
     fn a_shift_that_reorders_is_one_event_with_its_reason() {
         let mut system = founded();
-        system.apply(0, &Command::Level(placement::LEVEL));
+        system.apply(0, &Command::Level(Feature::Zones.level()));
         let before = system.state().clone();
         system.apply(0, &Command::Placement(PlacementCommand::Begin { is_default_movable: true }));
         system.apply(0, &Command::Placement(PlacementCommand::Zone(NodeId(1), "a".into())));

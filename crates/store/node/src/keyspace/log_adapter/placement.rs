@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_control::swami::placement::{LEVEL, PlacementCommand, Rebalancer};
-use quorate_control::swami::{Command, State, purpose};
+use quorate_control::swami::placement::{PlacementCommand, Rebalancer};
+use quorate_control::swami::{Command, State};
+use quorate_model::Feature;
 use quorate_model::{Instant, NodeId};
 
 use super::system::Founding;
@@ -28,10 +29,10 @@ impl Placer {
 
     /// What this node knows and `state` lacks: its purpose, its zone, or that the cluster is new.
     pub fn news(&self, state: &State, founding: &Founding) -> Option<Command> {
-        if state.level < LEVEL || !state.nodes.contains_key(&self.me) {
+        if !Feature::Zones.is_on(state.level) || !state.nodes.contains_key(&self.me) {
             return None;
         }
-        if state.level >= purpose::LEVEL && state.purpose(self.me) != founding.purpose {
+        if Feature::NodeRoles.is_on(state.level) && state.purpose(self.me) != founding.purpose {
             return Some(Command::Purpose(self.me, founding.purpose));
         }
         if state.zone_of(self.me).unwrap_or_default() != self.zone {

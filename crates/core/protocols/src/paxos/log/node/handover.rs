@@ -27,6 +27,7 @@
 use core::cmp::Reverse;
 use core::time::Duration;
 
+use quorate_model::Feature;
 use quorate_model::{Context, Instant, Machine, NodeId};
 
 use super::super::super::ballot::Ballot;
@@ -34,7 +35,6 @@ use super::super::leader::Phase;
 use super::super::message::PeerMessage;
 use super::pace::Follower;
 use super::{Mutant, Node};
-use crate::mesh;
 use crate::operation::{Condition, hanging_sync_limit, slow_sync_limit};
 
 /// How long all syncs have to be far slower. A shorter spell costs less than an election.
@@ -172,7 +172,7 @@ impl<M: Machine> Node<M> {
     /// Lets the most advanced member lead, if we lead and another member answers. A member that does not lead only stands aside.
     pub(super) fn step_aside(&mut self, cx: &mut Context<'_, Self>) {
         match (&self.phase, self.heir(cx.now)) {
-            (Phase::Leading(leading), Some(heir)) if self.options.releases_lease && self.level >= mesh::LEVEL => {
+            (Phase::Leading(leading), Some(heir)) if self.options.releases_lease && Feature::Mesh.is_on(self.level) => {
                 self.hand_over(leading.ballot, heir, cx);
             }
             (Phase::Leading(leading), Some(_))

@@ -26,15 +26,13 @@
 
 use core::time::Duration;
 
+use quorate_model::Feature;
 use quorate_model::{Context, Instant, Machine, NodeId};
 
 use super::super::leader::Phase;
 use super::super::lease::{Grant, Lease};
 use super::super::message::Record;
 use super::{Mutant, Node};
-
-/// The feature level from which members know `Renew`, `Renewed` and `Term`, and write marks.
-const TERM_LEVEL: u32 = 5;
 
 /// A term is this many round trips. A lease counts from the start of one round and is renewed at the end of the next, which uses up two.
 /// Two are left for the observer's own leases, and one for round trips that take longer than usual.
@@ -77,9 +75,9 @@ impl<M: Machine> Node<M> {
         self.level = self.level.max(level);
     }
 
-    /// Whether the cluster has reached [`TERM_LEVEL`].
+    /// Whether the cluster has reached [`Feature::PaxosTerms`].
     pub(super) fn knows_terms(&self) -> bool {
-        self.level >= TERM_LEVEL
+        Feature::PaxosTerms.is_on(self.level)
     }
 
     /// The term that `Confirm` stands for; zero in a log without leases.
