@@ -184,11 +184,3 @@ def test_a_request_waits_for_the_next_event(node):
 def test_a_wrong_question_is_refused(node, query, why):
     answer = node.request(f"GET /v1/events?{query}")
     assert answer.status == 400 and why in answer.json()["error"], answer
-
-
-def test_the_manual_has_each_kind():
-    def kinds(path, quote):
-        return set(re.findall(rf"{quote}([a-z]+\.[a-z]+){quote}", Path(ROOT, path).read_text()))
-
-    recorded = kinds("crates/core/events/src/kind.rs", '"')
-    assert "member.left" in recorded and recorded == kinds("docs/operate/events.md", "`") - {"events.log"}

@@ -71,7 +71,7 @@ def test_the_debian_package_works_on_a_new_machine(installed, folder):
     for script in ("install/in_machine.py", "upgrade/rolling.py"):
         shutil.copy(ROOT / "tests" / script, trial)
     shutil.copy(run(ROOT / "packaging/debian/build.sh", installed, folder, timeout=BUILD_WITHIN_S), trial / "quorate.deb")
-    shutil.copy(release("456937c"), trial / "old")
+    shutil.copy(release("dbda395"), trial / "old")
     (root / "etc/systemd/system/trial.service").write_text(TRIAL_UNIT)
     # A host without systemd cannot make a scope for the machine.
     scope = [] if Path("/run/systemd/system").exists() else ["--keep-unit"]

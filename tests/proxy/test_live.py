@@ -146,12 +146,6 @@ def test_a_daemon_can_neither_speak_for_a_node_nor_repeat_itself_nor_flood(clust
     assert 429 in [submit(cluster[0], range(first, first + 100)).status for first in (100, 200, 300)]
 
 
-def test_below_the_feature_level_a_node_takes_no_events_of_daemons(binary, folder):
-    [node] = Cluster(binary, folder, 1, settings="feature_level_max = 8").up()
-    answer = node.request("POST /v1/events", {"source": {"daemon": "proxy", "name": "early"}, "events": []})
-    assert answer.status == 503 and "upgrade all nodes" in answer.json()["error"]
-
-
 def test_a_node_measures_services_and_finds_a_bad_canary(operator):
     with Origin("canary", lambda _: Response(500)) as canary:
         port = operator.web(Origin("a"), flags="--group default=1,canary=1 --set outliers.errors=0")

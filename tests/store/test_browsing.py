@@ -234,13 +234,3 @@ def test_a_keyspace_that_is_down_is_named_and_hides_nothing_else(cluster):
     locks, shown = node.do("GET /v1/locks").json(), node.do(f"GET /v1/leases/{lease}").json()
     assert (len(locks["locks"]), locks["unreached"], len(shown["keys"]), shown["unreached"]) == (1, ["one"], 1, ["one"])
     assert len(node.call("lease/timetolive", ID=str(int(lease, 16)), keys=True)["keys"]) == 1
-
-
-def test_below_the_feature_level_a_node_answers_only_for_its_own_keyspaces(binary, folder):
-    cluster = Cluster(binary, folder, settings="feature_level_max = 7").up()
-    until("the level is reached", lambda: cluster[1].metric("quorate_feature_level") == 7)
-    cluster[1].quorate("keyspace", "create", "one", "--prefix", "/one/", "--replication", "local", "--on", 1)
-    cluster[1].do("POST /v1/locks//one/lock", {"duration_ms": 600_000})
-    assert len(names(cluster[0], "prefix=/one/")) == 1
-    assert cluster[1].do("GET /v1/locks").json() == {"locks": [], "unreached": ["one"]}
-    assert "feature level is too low" in cluster[1].request("GET /v1/keys?prefix=/one/").text

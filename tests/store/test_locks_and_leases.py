@@ -111,26 +111,6 @@ def test_the_commands_for_leases(node):
     check_lease_commands(node)
 
 
-def test_commands_and_pages_work_during_an_upgrade_at_a_node_without_the_default_keyspace(binary, folder):
-    cluster = Cluster(binary, folder, 4, settings="feature_level_max = 7").up()
-    cluster[0].do("POST /v1/chains/0/length", {"length": 3})
-
-    def three_members():
-        seen = [[member["node"] for member in node.do("GET /v1/chains").json()["chains"][0]["members"]] for node in cluster]
-        return all(len(members) == 3 for members in seen) and seen[0]
-
-    members = until("all nodes know that one has left the chain", three_members)
-    [outsider] = [node for node in cluster if node.number not in members]
-    assert outsider.request("GET /v1/leases").status == 409
-    check_lease_commands(outsider)
-    member = cluster[members[0] - 1]
-    for name in "ab":
-        take(member, name)
-    first = member.do("GET /v1/locks?limit=1").json()
-    last = member.do(f"GET {first['next']}").json()
-    assert ([lock["name"] for lock in first["locks"] + last["locks"]], last.get("next")) == (["a", "b"], None)
-
-
 def test_bases_are_listed_and_keys_that_only_look_like_one_are_not(node):
     for name, value in (("prices", "1"), ("prices", "2"), ("shop/hours", "1")):
         node.do(f"PUT /v1/versions/{name}", value)

@@ -109,8 +109,7 @@ def test_the_ends_of_a_chain_serve_without_a_link_between_them(binary, folder):
 def test_no_connection_to_a_node_outlasts_a_long_cut(binary, folder):
     """TCP repeats ever more rarely, so after the cut a request would wait on it for seconds."""
     with Network(4) as network:
-        # From level 8 on, nodes also ask each other for events, which only sometimes leaves the connection idle.
-        cluster = Cluster(binary, folder, 4, network=network, settings="feature_level_max = 7").up()
+        cluster = Cluster(binary, folder, 4, network=network).up()
         outsider = cluster[3]
         outsider.insist("keyspace", "create", "c", "--prefix", "c/", "--replication", "consensus", "--on", "3,2,1")
         outsider.insist("put", "c/a", 1)

@@ -78,15 +78,6 @@ def test_one_node_tells_the_status_of_all_also_without_a_majority(cluster):
     until("it knows that it does not serve", lambda: get(first, "status")["nodes"][0]["problems"])
 
 
-def test_the_commands_ask_each_member_while_nodes_do_not_answer_each_other(binary, folder):
-    cluster = Cluster(binary, folder, settings="feature_level_max = 8").up()
-    until("the chain is whole", lambda: get(cluster[0], "status")["chains"][0]["condition"] == "whole")
-    assert all("feature level 9" in silent["reason"] for silent in get(cluster[0], "status")["unanswered"])
-    [chain] = json.loads(cluster[0].quorate("chain", "show", "--output=json"))["chains"]
-    assert [member["standing"] for member in chain["members"]] == ["member"] * 3
-    assert "warning" not in cluster[0].quorate("status")
-
-
 def test_figures_and_sizes_are_those_of_all_nodes_and_wake_no_keyspace(cluster):
     first, second, third = at_level_9(cluster)
     first.quorate("keyspace", "create", "far", "--prefix", "far/", "--on", "2,3")

@@ -1,4 +1,4 @@
-//! Chores of the repository: `cargo xtask gate | tidy | lab | bpf | codegen`.
+//! Chores of the repository: `cargo xtask gate | tidy | reference | lab | bpf | codegen`.
 
 mod bpf;
 #[cfg(feature = "codegen")]
@@ -27,6 +27,8 @@ enum Chore {
     Gate,
     /// Layering, file lengths, glossary, bans, reasons.
     Tidy,
+    /// Writes the generated parts of the manual, and the console's types.
+    Reference,
     /// Real clusters to which real faults happen.
     Lab {
         #[command(subcommand)]
@@ -81,6 +83,7 @@ fn main() -> anyhow::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("xtask lies in the repository")?;
     match Cli::parse().chore {
         Chore::Tidy => tidy::tidy(root),
+        Chore::Reference => reference(root),
         Chore::Gate => gate(root),
         Chore::Lab { lab: Lab::Cluster { minutes, seed, json } } => cluster(root, minutes, seed, json),
         Chore::Lab { lab: Lab::Soak { hours, seed, previous } } => soak(root, hours, seed, previous.as_deref()),
@@ -155,6 +158,12 @@ fn codegen(_: &Path) -> anyhow::Result<()> {
 #[cfg(not(feature = "codegen"))]
 fn codegen(_: &Path) -> anyhow::Result<()> {
     bail!("run it as `cargo run -p xtask --features codegen -- codegen`")
+}
+
+fn reference(root: &Path) -> anyhow::Result<()> {
+    let mut test = outside_cargo(env!("CARGO"));
+    test.args(["test", "--release", "--workspace", "--test", "reference"]).env("UPDATE_EXPECT", "1");
+    Err(test.current_dir(root).exec()).context("cannot run cargo")
 }
 
 fn gate(root: &Path) -> anyhow::Result<()> {

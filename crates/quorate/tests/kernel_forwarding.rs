@@ -83,7 +83,7 @@ async fn a_node_that_is_stopped_answers_the_requests_that_were_forwarded_to_it()
 }
 
 #[tokio::test]
-async fn long_answers_and_refusals_are_forwarded_on_either_port() {
+async fn long_answers_and_refusals_are_forwarded_at_the_lowest_and_the_highest_level() {
     for level in [0, LEVEL_MAX] {
         let cluster = cluster_at(level, "forwarded-long").await;
         let near = &cluster.nodes[0];

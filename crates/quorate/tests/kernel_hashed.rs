@@ -114,22 +114,10 @@ async fn internal_requests_are_refused_on_the_client_port() {
     let address = format!("http://{}", node.settings.members[0].0);
     let channel = tonic::transport::Endpoint::from_shared(address).expect("an address").connect_lazy();
     let mut kv = KvClient::new(channel);
-    for (name, value) in [("quorate-shard", "1/2"), ("quorate-passed-on", "1"), ("quorate-passed-as", "1/1/1")] {
-        // The node may not know yet that the cluster has no node of the previous release.
-        let refusal = tokio::time::timeout(PATIENCE, async {
-            loop {
-                let all = pb::RangeRequest { key: "/k/".into(), range_end: "/k0".into(), ..Default::default() };
-                let mut request = tonic::Request::new(all);
-                request.metadata_mut().insert(name, value.parse().expect("it is text"));
-                match kv.range(request).await {
-                    Err(refusal) => break refusal.message().to_owned(),
-                    Ok(_) => tokio::time::sleep(Duration::from_millis(20)).await,
-                }
-            }
-        });
-        let refusal = refusal.await.expect("it is refused");
-        assert!(refusal.contains("nodes forward requests on their own port"), "{name}: {refusal}");
-    }
+    let mut request = tonic::Request::new(pb::RangeRequest { key: "/k/a".into(), ..Default::default() });
+    request.metadata_mut().insert("quorate-passed-on", 1.into());
+    let refusal = kv.range(request).await.expect_err("it is refused");
+    assert!(refusal.message().contains("nodes forward requests on their own port"), "{refusal}");
 }
 
 /// The pause before a retry.

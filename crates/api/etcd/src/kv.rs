@@ -15,7 +15,8 @@ use super::convert::{self, header};
 use super::streamed_answer::StreamedResponse;
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_frontend::{
-    Error, MemoryPermit, Pages, RangeReply, RangeRequest, Request, StreamedRange, WholeRange, are_slow_to_encode,
+    Deleted, Error, MemoryPermit, Pages, RangeReply, RangeRequest, Request, StreamedRange, WholeRange,
+    are_slow_to_encode,
 };
 
 pub async fn range(cx: &mut CallContext, request: pb::RangeRequest) -> Answer<pb::RangeResponse> {
@@ -75,9 +76,9 @@ pub async fn put(cx: &mut CallContext, request: pb::PutRequest) -> Answer<pb::Pu
 pub async fn delete_range(cx: &mut CallContext, request: pb::DeleteRangeRequest) -> Answer<pb::DeleteRangeResponse> {
     let call = cx.call()?;
     let delete = convert::delete(fits(cx, request)?).or_status()?;
-    let (revision, count, prev_kvs, permit) = cx.frontend.keys.delete(&call, delete).await.or_status()?;
-    cx.hold(permit, are_slow_to_encode(&prev_kvs));
-    Ok(convert::delete_done(cx.header(revision), count, prev_kvs))
+    let Deleted { revision, count, previous, permit } = cx.frontend.keys.delete(&call, delete).await.or_status()?;
+    cx.hold(permit, are_slow_to_encode(&previous));
+    Ok(convert::delete_done(cx.header(revision), count, previous))
 }
 
 pub async fn txn(cx: &mut CallContext, request: pb::TxnRequest) -> Answer<pb::TxnResponse> {

@@ -6,13 +6,13 @@
 
 use std::net::IpAddr;
 
-use http::{Request, Response, StatusCode, Version, header};
+use http::{Request, Response, Version, header};
 use quorate_frontend::Limits;
 use quorate_tls::host_of;
 use tonic::body::Body;
 
 use super::pages::is_page;
-use super::v1::Refused;
+use super::refusal::{Code, Refused};
 
 /// The answer to a request without TLS that names an unknown host.
 pub(super) fn refusal<B>(request: &Request<B>, limits: &Limits) -> Option<Response<Body>> {
@@ -28,7 +28,7 @@ pub(super) fn refusal<B>(request: &Request<B>, limits: &Limits) -> Option<Respon
     }
     let why =
         format!("this node does not know itself as {host}: add that name to `hosts` in its configuration, or use TLS");
-    Some(Refused(StatusCode::MISDIRECTED_REQUEST, why).response())
+    Some(Refused(Code::UnknownHost, why).response())
 }
 
 /// A page cannot leave out `Origin` when it writes. When it reads, some browsers let it change the other two headers.

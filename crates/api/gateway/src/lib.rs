@@ -9,6 +9,9 @@
 //! dispatch idle_timeout                 # routes a request to gRPC, JSON, `/v1` or a page; how long an HTTP/1.1 client may stay silent
 //! host origin step_functions websocket  # refuse unknown host names and web pages; workflows; the JSON gateway over a WebSocket
 //! v1                                    # Quorate's own API
+//! bundle traces                         # collects a debug bundle; records and keeps live traces
+//! known download                        # the nodes and chains that this node knows; an answer that is a file
+//! refusal                               # why a request to `/v1` was not served
 //! json survey                           # the JSON gateway; one question to all nodes
 //! service                               # what all APIs share: the frontend, the caller, the limit on calls
 //! permission reflection offload         # who may make each call; gRPC's reflection; long answers
@@ -20,11 +23,14 @@
 
 mod answer_cache;
 mod authority;
+mod bundle;
 mod connection_limit;
 mod dispatch;
+mod download;
 mod host;
 mod idle_timeout;
 mod json;
+mod known;
 mod meters;
 mod metrics_port;
 mod offload;
@@ -32,6 +38,7 @@ mod origin;
 mod pages;
 mod permission;
 mod reflection;
+mod refusal;
 mod request_log;
 mod serve;
 mod service;
@@ -39,6 +46,7 @@ mod socket;
 mod step_functions;
 mod survey;
 mod tls;
+mod traces;
 pub mod v1;
 mod websocket;
 

@@ -14,7 +14,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header
 use tonic::body::Body;
 
 use super::pages::{TEXT, is_page, response};
-use super::v1::Refused;
+use super::refusal::{Code, Refused};
 
 /// In the configuration, this stands for any site.
 const ANY: &str = "*";
@@ -50,7 +50,7 @@ impl Origin {
         match self {
             Self::Denied => {
                 let why = "a page of another site may not use this API; `sites` in the node's configuration names those that may";
-                Some(Refused(StatusCode::FORBIDDEN, why.to_owned()).response())
+                Some(Refused(Code::PermissionDenied, why.to_owned()).response())
             }
             Self::Allowed(_) if method == Method::OPTIONS => Some(response(StatusCode::OK, TEXT, "")),
             Self::Allowed(_) | Self::SameSite => None,
@@ -103,7 +103,7 @@ mod tests {
         let mut headers = HeaderMap::new();
         Origin::Allowed(HeaderValue::from_static(ANY)).add_cors_headers(None, &mut headers);
         let allowed = headers[header::ACCESS_CONTROL_ALLOW_METHODS].to_str().expect("text").to_lowercase();
-        let api: serde_json::Value = serde_json::from_str(include_str!("v1/openapi.json")).expect("JSON");
+        let api = crate::v1::openapi();
         for (path, members) in api["paths"].as_object().expect("it has paths") {
             let members = members.as_object().expect("a path has methods");
             for (method, _) in members.iter().filter(|(_, member)| member.get("responses").is_some()) {

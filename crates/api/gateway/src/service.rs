@@ -60,10 +60,9 @@ impl Services {
         self.1.address()
     }
 
-    /// Counts a request for the rate of its user, and returns the services for its steps. Logging in is free, and so is what only root may
-    /// do, who must be able to lift a rate.
+    /// Counts a request for the rate of its user, and returns the services for its steps.
     pub fn enter(&self, action: Option<Action<'_>>) -> Result<Self, Error> {
-        if matches!(action, Some(Action::Public | Action::Administer(_) | Action::Diagnose(_))) {
+        if is_free(action) {
             return Ok(self.clone());
         }
         Ok(self.for_caller(self.0.frontend.gate.enter(self.1.clone(), 0)?))
@@ -110,6 +109,12 @@ impl Services {
         frontend.metrics.calls_in_flight.inc();
         Ok(CallOutcome { running: Some(Arc::clone(&self.0)), rpc, began: Instant::now() })
     }
+}
+
+/// Whether a request does not count for the rate of its user. Logging in is free, and so is what only root may do, who must be able to lift
+/// a rate.
+pub(super) fn is_free(action: Option<Action<'_>>) -> bool {
+    matches!(action, Some(Action::Public | Action::Administer(_) | Action::Diagnose(_)))
 }
 
 /// Counts a call as running, and then its outcome and its time once: under its code, or as cancelled by the client if this is dropped before there is

@@ -61,7 +61,7 @@ pub(super) async fn respond(services: &Services, workflows: &Workflows, request:
 async fn answer(services: &Services, workflows: &Workflows, request: Request<Incoming>) -> Result<String, Exception> {
     let (head, body) = request.into_parts();
     let body = read_body(Body::new(body), REQUEST_BYTES_MAX).await;
-    let body = body.map_err(|refused| Exception::new(refused.0.as_u16(), "ValidationException", refused.1))?;
+    let body = body.map_err(|refused| Exception::new(refused.0.status().as_u16(), "ValidationException", refused.1))?;
     let too_many =
         |error| Exception::new(400, "SerializationException", format!("the request is not understood: {error}"));
     Allowance::USUAL.check_json(&body).map_err(too_many)?;

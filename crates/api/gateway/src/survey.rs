@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_frontend::Unanswered;
 use quorate_model::NodeId;
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -33,20 +34,17 @@ pub(crate) struct Answers<T> {
 }
 
 /// A node that is missing in an answer about all nodes.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SilentNode {
     /// Its number.
     pub node: u32,
     /// Why it is missing, for people.
     pub reason: String,
-    /// Why it is missing, for code. It is not sent, so a client has `None`.
-    #[serde(skip)]
-    pub(crate) cause: Option<Unanswered>,
 }
 
 impl SilentNode {
     pub(crate) fn new(node: u32, cause: Unanswered) -> Self {
-        Self { node, reason: cause.to_string(), cause: Some(cause) }
+        Self { node, reason: cause.to_string() }
     }
 }
 

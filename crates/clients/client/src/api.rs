@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The path of all locks.
@@ -68,7 +69,7 @@ pub fn token_of(fence: u64, key: &str) -> String {
 }
 
 /// What happens to a lock when its holder is cut off or dies.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum WhenCutOff {
     /// After the duration, the next in the queue gets it.
@@ -79,9 +80,9 @@ pub enum WhenCutOff {
 }
 
 /// A request for a lock.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct LockWish {
+pub struct NewLock {
     /// The lease to hold it with, in hexadecimal, and nothing else. A repeated request with the same lease keeps its place in the queue.
     /// Without one, a new lease is created, and so is a named one that does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -91,7 +92,7 @@ pub struct LockWish {
     pub duration_ms: Option<i64>,
     /// Whether others may share it.
     pub shared: bool,
-    /// What happens to it when its holder is cut off.
+    /// What becomes of it when its holder is not heard any more: the next one gets it, or nobody does until it is given back or broken.
     pub when_cut_off: WhenCutOff,
     /// Who wants it, for others that wait.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -111,8 +112,11 @@ pub struct LockWish {
     pub wait_ms: Option<u64>,
 }
 
+/// The earlier name of [`NewLock`].
+pub type LockWish = NewLock;
+
 /// A lock that is held.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct HeldRow {
     /// The lease that it is held with, in hexadecimal.
     pub lease: String,
@@ -125,7 +129,7 @@ pub struct HeldRow {
 }
 
 /// A lock, its holders, and those that wait for it.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct LockRow {
     /// Its name.
     pub name: String,
@@ -139,7 +143,7 @@ pub struct LockRow {
 }
 
 /// One holder of a lock, or one that waits for it.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimRow {
     /// The lease, in hexadecimal.
     pub lease: String,
@@ -156,7 +160,7 @@ pub struct ClaimRow {
 }
 
 /// What a holder, or one that waits, says about itself for people. It is stored in the key.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Saying {
     /// Who it is.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -173,7 +177,7 @@ pub struct Saying {
 }
 
 /// How a lock was broken.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct BrokenRow {
     /// The lease of its holder.
     pub lease: String,
@@ -186,7 +190,7 @@ pub struct BrokenRow {
 }
 
 /// All locks.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct LockList {
     /// Sorted by name.
     pub locks: Vec<LockRow>,

@@ -13,7 +13,7 @@ use quorate_protocols::alf::{Holder, Loss, Message, Terms, Timer};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 
-use crate::api::{HeldRow, LockRow, LockWish, WhenCutOff, encoded, path_of};
+use crate::api::{HeldRow, LockRow, NewLock, WhenCutOff, encoded, path_of};
 use crate::client::{ANSWER_WITHIN, Client};
 use crate::clock;
 use crate::error::Error;
@@ -95,7 +95,7 @@ pub(crate) struct Place {
     pub client: Client,
     pub name: String,
     pub lease: String,
-    pub wish: LockWish,
+    pub wish: NewLock,
 }
 
 /// The result of a request.
@@ -333,7 +333,7 @@ impl Place {
 
     async fn claim(&self, claim: u64, asked: Instant, wait: Duration) -> Reply {
         let wait_ms = Some(u64::try_from(wait.as_millis()).unwrap_or(u64::MAX));
-        let wish = LockWish { wait_ms, ..self.wish.clone() };
+        let wish = NewLock { wait_ms, ..self.wish.clone() };
         let wish = serde_json::to_vec(&wish).expect("plain fields can be written");
         let refused = |status, body: &[u8]| Reply::Refused(Error::of(status, body));
         match self.ask(Method::POST, "", wish.into(), wait + ANSWER_WITHIN).await {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_protocols::alf::{Loss, Terms};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::api::{LockWish, WhenCutOff, token_of};
+use crate::api::{NewLock, WhenCutOff, token_of};
 use crate::client::{Client, random};
 use crate::clock;
 use crate::drive::{Driver, Place, Shared};
@@ -22,7 +22,7 @@ const DURATION_MIN: Duration = Duration::from_millis(200);
 impl Client {
     /// A request for a lock, to be configured and then sent with [`LockOptions::hold`].
     pub fn lock(&self, name: impl Into<String>) -> LockOptions {
-        LockOptions { client: self.clone(), name: name.into(), duration: DURATION, wish: LockWish::default() }
+        LockOptions { client: self.clone(), name: name.into(), duration: DURATION, wish: NewLock::default() }
     }
 }
 
@@ -33,7 +33,7 @@ pub struct LockOptions {
     client: Client,
     name: String,
     duration: Duration,
-    wish: LockWish,
+    wish: NewLock,
 }
 
 impl LockOptions {

@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::step::{Kind, Step};
 
 /// A whole history, or an excerpt of one.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "Unchecked")]
+#[schemars(!try_from)]
 pub struct Diagram {
     /// What it shows.
     pub title: String,
@@ -24,7 +26,7 @@ pub struct Diagram {
 }
 
 /// A process, a disk or a client: something that takes one step at a time.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Line {
     /// A short name, such as `node1`.
     pub name: String,
@@ -34,7 +36,7 @@ pub struct Line {
 }
 
 /// A claim that does not hold.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Broken {
     /// The number of the step after which it is false.
     pub step: usize,

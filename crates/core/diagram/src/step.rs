@@ -1,9 +1,11 @@
 //! A step: one thing that happened on one line.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// One step. While steps are collected, `L` is whatever names a line for the collector. In a diagram it is an index into its lines.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Step")]
 pub struct Step<L = usize> {
     /// Its place in the whole history, from 1. A step has a higher number than each step that can have caused it.
     pub number: usize,
@@ -39,8 +41,9 @@ pub struct Step<L = usize> {
 }
 
 /// The kinds of steps.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(rename = "StepKind")]
 pub enum Kind {
     /// The process began, or began again.
     Start,

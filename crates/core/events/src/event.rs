@@ -1,5 +1,6 @@
 //! An event, and the notice from which a journal makes one.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use time::macros::format_description;
@@ -10,7 +11,7 @@ use crate::{Journal, Kind, Severity};
 pub const TEXT_BYTES_MAX: usize = 400;
 
 /// An event, as nodes keep it and as `/v1/events` shows it.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Event {
     /// When it happened, by that node's wall clock, as `2026-12-27T06:00:00.123Z`.
     pub time: String,

@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::event::time_text;
@@ -16,7 +17,7 @@ pub const SUBMISSION_LEN_MAX: usize = 100;
 const NAME_BYTES_MAX: usize = 128;
 
 /// The programs that submit events.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Daemon {
     /// `quorate proxy`.
@@ -45,7 +46,7 @@ impl Daemon {
 }
 
 /// One daemon. It is written as `proxy/NAME`.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Source {
     /// Which program it is.
     pub daemon: Daemon,
@@ -60,7 +61,7 @@ impl fmt::Display for Source {
 }
 
 /// The body of `POST /v1/events`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Submission {
     /// The daemon that sends it.
     pub source: Source,
@@ -69,7 +70,7 @@ pub struct Submission {
 }
 
 /// One event of a [`Submission`].
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Submitted {
     /// Differs for each event of the source, and stays the same when the event is sent again.
     pub serial: u64,
@@ -78,7 +79,7 @@ pub struct Submitted {
     pub age_ms: u64,
     /// See [`Event::severity`].
     pub severity: Severity,
-    /// See [`Event::kind`].
+    /// Of a proxy in the groups `target`, `service` or `proxy`; of JLB in the group `jlb`.
     pub kind: String,
     /// See [`Event::service`].
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::line::Line;
@@ -18,8 +19,9 @@ static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
 static OVERRIDE: Mutex<Option<Override>> = Mutex::new(None);
 
 /// How much a line matters.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(rename = "LevelOfLog")]
 pub enum Level {
     /// What helps to find a fault, such as the mistakes of clients.
     Debug,

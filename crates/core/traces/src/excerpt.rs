@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_diagram::{Diagram, Kind, Step};
 use quorate_runtime::recorder::{Line, Place};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::trace::Trace;
@@ -48,7 +49,7 @@ pub struct Selection {
 }
 
 /// Some steps of a trace, with their vector clocks.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Excerpt {
     /// The steps.
     #[serde(flatten)]

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use quorate_diagram::{Diagram, Kind, Order};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::excerpt::EXCERPT_STEPS_MAX;
@@ -17,8 +18,9 @@ use crate::trace::Trace;
 const DRIFT_PPM: i64 = 200;
 
 /// How the first of two steps is related to the second.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(rename = "StepOrder")]
 pub enum Verdict {
     /// It can have caused the second.
     Before,
@@ -33,9 +35,9 @@ pub enum Verdict {
 }
 
 /// A verdict with its evidence.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Relation {
-    /// The verdict.
+    /// `unknown`: no recorded messages connect them, but others may.
     pub order: Verdict,
     /// The fewest messages that told the later step of the earlier one, each as the steps that sent and received it.
     pub messages: Vec<(usize, usize)>,

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use quorate_diagram::{Diagram, Kind, Step};
 use quorate_runtime::recorder::{Line, MessageId, Place, Serial, What};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::merge::{Coverage, Merged, Part, merge};
@@ -39,7 +40,8 @@ pub(crate) struct Origin {
 }
 
 /// What a trace holds.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "TraceSummary")]
 pub struct Summary {
     /// From the first node's start to the last node's end, in microseconds.
     pub duration_us: u64,
@@ -54,7 +56,7 @@ pub struct Summary {
 }
 
 /// A node's part of a trace.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RecordedNode {
     /// Its number.
     pub node: u32,
@@ -71,7 +73,7 @@ pub struct RecordedNode {
 }
 
 /// An event that is a step of a trace.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RecordedEvent {
     /// The number of that step.
     pub step: usize,
@@ -88,7 +90,8 @@ pub struct RecordedEvent {
 }
 
 /// A request of a client.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "TracedRequest")]
 pub struct Request {
     /// The step in which it arrived.
     pub step: usize,

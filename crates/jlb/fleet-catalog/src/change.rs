@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::address;
@@ -43,7 +44,8 @@ pub enum Rejected {
 }
 
 /// The answer to a change.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "FleetChanged")]
 pub struct Changed {
     /// The revision of the fleet that has the change.
     pub revision: u64,

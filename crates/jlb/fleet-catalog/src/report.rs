@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::stored::{MACHINES_MAX, Secret};
@@ -18,8 +19,9 @@ const KINDS_MAX: usize = 64;
 const SENTENCE_BYTES_MAX: usize = 400;
 
 /// The state of one machine. Counters of XDP go on over a restart, and the others begin at 0.
-#[derive(Serialize, Deserialize, Default, Debug)]
+#[derive(Serialize, Deserialize, Default, Debug, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JlbReport")]
 pub struct Report {
     /// Such as `native-xdp`. `None` for a machine that is only a tracker.
     pub path: Option<String>,
@@ -78,7 +80,7 @@ pub struct Report {
 }
 
 /// What an ingress saw as the client of a service.
-#[derive(Serialize, Deserialize, Clone, Default, Debug)]
+#[derive(Serialize, Deserialize, Clone, Default, Debug, JsonSchema)]
 pub struct Probe {
     /// How long it took, in microseconds.
     pub took_us: u64,
@@ -94,7 +96,8 @@ pub fn sentence(text: &str) -> String {
 }
 
 /// An amount of packets.
-#[derive(Serialize, Deserialize, Clone, Copy, Default, Debug)]
+#[derive(Serialize, Deserialize, Clone, Copy, Default, Debug, JsonSchema)]
+#[schemars(rename = "JlbTraffic")]
 pub struct Traffic {
     /// How many.
     pub packets: u64,
@@ -110,7 +113,7 @@ impl Traffic {
 }
 
 /// One role's entry for a flow.
-#[derive(Serialize, Deserialize, Debug)]
+#[derive(Serialize, Deserialize, Debug, JsonSchema)]
 pub struct Sighting {
     /// `ingress`, `primary`, `secondary` or `host`.
     pub role: String,

@@ -8,6 +8,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use quorate_protocols::gossip::Roles;
 use quorate_protocols::jlb::Fleet;
 use quorate_runtime::clock;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::PORT;
@@ -23,7 +24,8 @@ const WAY: [&str; 4] = ["ingress", "primary", "secondary", "host"];
 const LISTED_MAX: usize = 3;
 
 /// A whole fleet. The default stands for a cluster without one.
-#[derive(Serialize, Deserialize, Default, Debug)]
+#[derive(Serialize, Deserialize, Default, Debug, JsonSchema)]
+#[schemars(rename = "FleetStatus")]
 pub struct Status {
     /// Of the stored fleet; 0 if there is none.
     pub revision: u64,
@@ -41,7 +43,8 @@ pub struct Status {
 }
 
 /// One machine.
-#[derive(Serialize, Deserialize, Debug)]
+#[derive(Serialize, Deserialize, Debug, JsonSchema)]
+#[schemars(rename = "JlbMachine")]
 pub struct MachineRow {
     /// Its address, which is its name.
     pub address: Ipv4Addr,
@@ -58,14 +61,15 @@ pub struct MachineRow {
     pub settings: HostSettings,
     /// `up`, `draining`, `claiming`, `recalling`, `behind` or `no answer`. It is text, since a later release may know more.
     pub state: String,
-    /// What it says about itself.
+    /// What the machine says about itself. Counters of XDP go on over a restart, and the others begin at 0.
     pub report: Option<Report>,
     /// Why there is no report.
     pub error: Option<String>,
 }
 
 /// One service.
-#[derive(Serialize, Deserialize, Debug)]
+#[derive(Serialize, Deserialize, Debug, JsonSchema)]
+#[schemars(rename = "JlbService")]
 pub struct ServiceRow {
     /// Such as `203.0.113.1:80/tcp`.
     pub service: String,
@@ -217,7 +221,7 @@ fn listed(names: &[String]) -> String {
 }
 
 /// What the machines know about the flows from one port of a client.
-#[derive(Serialize, Deserialize, Debug)]
+#[derive(Serialize, Deserialize, Debug, JsonSchema)]
 pub struct Way {
     /// The client.
     pub client: SocketAddr,
@@ -230,7 +234,7 @@ pub struct Way {
 }
 
 /// One machine's entry for a flow.
-#[derive(Serialize, Deserialize, Debug)]
+#[derive(Serialize, Deserialize, Debug, JsonSchema)]
 pub struct Seen {
     /// The machine.
     pub machine: Ipv4Addr,

@@ -10,6 +10,7 @@ use quorate_protocols::gossip::Roles;
 use quorate_protocols::jlb::membership::{Tenure, roles_after_removal};
 use quorate_protocols::jlb::{Affinity, Fleet, FleetMachine, Revision};
 use ring::hmac;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -73,7 +74,7 @@ pub struct StoredMachine {
 }
 
 /// The process that runs on a machine. The status shows all these fields, so none may be secret.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Debug, Default)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Debug, Default, JsonSchema)]
 pub struct MachineProcess {
     /// The wall clock at its start, in milliseconds.
     pub epoch: u64,
@@ -97,7 +98,7 @@ pub struct MachineProcess {
 }
 
 /// What overrules the flags of a host agent.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default, JsonSchema)]
 #[serde(default)]
 pub struct HostSettings {
     /// In the place of `--weight`.

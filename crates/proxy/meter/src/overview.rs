@@ -8,19 +8,22 @@ use quorate_service_catalog::live::{ProxyReport, Window};
 use quorate_service_catalog::report::{Counts, TargetReport};
 use quorate_service_catalog::stored::ServiceRow;
 use quorate_service_catalog::{CertificateReport, DEFAULT_GROUP};
+use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::Meter;
 
 /// A service and its live figures.
-#[derive(Serialize, Debug)]
+#[derive(Serialize, Debug, JsonSchema)]
+#[schemars(rename = "ServiceOverview")]
 pub struct Overview {
     /// Its name.
     pub name: String,
     /// See [`ServiceRow::revision`]. A service of a proxy without a cluster has none.
     pub revision: Option<u64>,
-    /// See [`ServiceRow::settings`].
+    /// The settings of the service, without its targets.
+    #[schemars(with = "Option<quorate_service_catalog::Service>")]
     pub settings: Option<Value>,
     /// How long was measured.
     pub seconds: f64,
@@ -45,7 +48,7 @@ pub struct Overview {
 }
 
 /// One target, at all proxies together.
-#[derive(Serialize, Default, Debug)]
+#[derive(Serialize, Default, Debug, JsonSchema)]
 pub struct TargetLine {
     /// `host:port`.
     pub address: String,
@@ -62,7 +65,7 @@ pub struct TargetLine {
     pub fence: Option<u64>,
     /// The lease that it disappears with, in hexadecimal.
     pub lease: Option<String>,
-    /// How many proxies see the target in each state.
+    /// How many proxies see it as `up`, `starting`, `unchecked`, `draining`, `standby`, `not-ready`, `ejected` or `down`.
     pub states: BTreeMap<String, usize>,
     /// Why one of them does not use it.
     pub reason: Option<String>,
@@ -90,7 +93,7 @@ impl TargetLine {
 }
 
 /// What one proxy says about the service.
-#[derive(Serialize, Debug)]
+#[derive(Serialize, Debug, JsonSchema)]
 pub struct ProxyLine {
     /// Its name.
     pub name: String,
@@ -101,7 +104,7 @@ pub struct ProxyLine {
 }
 
 /// An automatic certificate, as some proxies report it.
-#[derive(Serialize, Debug)]
+#[derive(Serialize, Debug, JsonSchema)]
 pub struct CertificateLine {
     /// The names of those proxies.
     pub proxies: Vec<String>,
@@ -111,7 +114,7 @@ pub struct CertificateLine {
 }
 
 /// The groups of a service, each compared with one of them.
-#[derive(Serialize, Debug)]
+#[derive(Serialize, Debug, JsonSchema)]
 pub struct Experiment {
     /// How long was measured with the present weights.
     pub seconds: f64,
@@ -124,7 +127,7 @@ pub struct Experiment {
 }
 
 /// One group of an [`Experiment`].
-#[derive(Serialize, Debug)]
+#[derive(Serialize, Debug, JsonSchema)]
 pub struct GroupLine {
     /// Its name.
     pub name: String,
@@ -138,7 +141,8 @@ pub struct GroupLine {
 }
 
 /// Rate, errors and latency.
-#[derive(Serialize, Default, Debug)]
+#[derive(Serialize, Default, Debug, JsonSchema)]
+#[schemars(rename = "TrafficFigures")]
 pub struct Figures {
     /// See [`Counts::requests`].
     pub requests: u64,

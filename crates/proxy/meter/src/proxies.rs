@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_service_catalog::live::TOKEN_VARIABLE;
 use quorate_service_catalog::stored::{PROXIES_PREFIX, RunningProxy};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Sample;
@@ -42,7 +43,7 @@ pub fn registered<'a>(keys: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Proxi
 }
 
 /// The answer to `GET /v1/proxies`.
-#[derive(Serialize, Deserialize, Debug, Default)]
+#[derive(Serialize, Deserialize, Debug, Default, JsonSchema)]
 pub struct ProxyList {
     /// Some proxies, by name.
     pub proxies: Vec<ProxyRow>,
@@ -52,7 +53,7 @@ pub struct ProxyList {
 }
 
 /// A proxy as it is shown. Its registration also has the token of its reports, which is a secret.
-#[derive(Serialize, Deserialize, Debug)]
+#[derive(Serialize, Deserialize, Debug, JsonSchema)]
 pub struct ProxyRow {
     /// The end of its key.
     pub name: String,

@@ -21,6 +21,7 @@ use quorate_service_catalog::check_name;
 use quorate_service_catalog::live::{ProxyReport, ServedReport, TOKEN_VARIABLE};
 use quorate_service_catalog::report::Counts;
 use quorate_service_catalog::stored::RunningProxy;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::spawn_blocking;
@@ -74,7 +75,7 @@ pub struct Sample {
 }
 
 /// The answer to `GET /v1/services/NAME/reports`.
-#[derive(Serialize, Deserialize, Debug, Default)]
+#[derive(Serialize, Deserialize, Debug, Default, JsonSchema)]
 pub struct ReportList {
     /// How long before this answer the proxies were asked. A request may wait for its turn, or for a node that is paused.
     pub age_ms: u32,

@@ -5,13 +5,15 @@ use std::collections::BTreeMap;
 use quorate_service_catalog::live::ServedReport;
 use quorate_service_catalog::report::{Counts, TargetReport, TargetState};
 use quorate_service_catalog::stored::ServiceRow;
+use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::{Figures, Meter};
 
 /// See the module.
-#[derive(Serialize, Debug)]
+#[derive(Serialize, Debug, JsonSchema)]
+#[schemars(rename = "ServiceSummary")]
 pub struct Summary {
     /// Its name.
     pub name: String,

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::check_name;
@@ -17,7 +18,7 @@ const DOMAINS_MAX: usize = 100;
 const DOMAIN_BYTES_MAX: usize = 253;
 
 /// What is ordered, and from which CA.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Acme {
     /// The names of the certificate.
@@ -94,7 +95,7 @@ pub enum Challenge {
 words!(Challenge { Http01 = "http-01", TlsAlpn01 = "tls-alpn-01" });
 
 /// What binds the proxy's account to a customer of the CA (RFC 8555, section 7.3.4).
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ExternalAccount {
     /// The key's identifier.
@@ -124,7 +125,7 @@ fn is_printable(text: &str) -> bool {
 }
 
 /// What a proxy says about the certificate that it orders for a service.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default, JsonSchema)]
 #[serde(default)]
 pub struct CertificateReport {
     /// `missing`, `valid` or `expired`.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_timing::duration;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::text::words;
@@ -34,13 +35,14 @@ words!(Policy {
 });
 
 /// The surge queue, in which requests wait while every target is at its limit.
-#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Queue {
     /// How many requests may wait. 0 is spillover: they are refused at once. Default: 1,024.
     pub length_max: u32,
     /// How long a request may wait. Default: 5 s.
     #[serde(with = "duration::stored")]
+    #[schemars(with = "String")]
     pub wait_max: Duration,
 }
 
@@ -60,16 +62,18 @@ impl Queue {
 }
 
 /// When a failing target is ejected.
-#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Outliers {
     /// After how many errors in a row. 0 ejects nobody. Default: 5.
     pub errors: u32,
     /// The time until an ejected target gets a trial request. It doubles with each trial. Default: 1 s.
     #[serde(with = "duration::stored")]
+    #[schemars(with = "String")]
     pub ejection: Duration,
     /// The longest time between two trials, unless `ejection` is longer. Default: 3 s.
     #[serde(with = "duration::stored")]
+    #[schemars(with = "String")]
     pub ejection_max: Duration,
     /// Ejections are ignored while they leave less than this share of the reachable targets. 0 to 100. Default: 50.
     pub panic_percent: u32,

@@ -16,6 +16,7 @@
 //! Sources: Robbins, "Statistical Methods Related to the Law of the Iterated Logarithm", 1970; Newcombe, "Interval Estimation for the
 //! Difference Between Independent Proportions", 1998.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::report::{Counts, Histogram};
@@ -30,7 +31,7 @@ const MIXTURE_REQUESTS: f64 = 200.0;
 const BUCKET_RATIO: f64 = 1.125;
 
 /// How a group differs from the baseline. Positive differences are worse.
-#[derive(Serialize, Clone, Copy, PartialEq, Debug)]
+#[derive(Serialize, Clone, Copy, PartialEq, Debug, JsonSchema)]
 pub struct Comparison {
     /// What the differences amount to.
     pub verdict: Verdict,
@@ -43,7 +44,7 @@ pub struct Comparison {
 }
 
 /// What an experiment shows.
-#[derive(Serialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Serialize, Clone, Copy, PartialEq, Eq, Debug, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
     /// One of the groups has fewer than [`REQUESTS_MIN`] requests.
@@ -57,7 +58,8 @@ pub enum Verdict {
 }
 
 /// A difference and its confidence interval.
-#[derive(Serialize, Clone, Copy, PartialEq, Debug)]
+#[derive(Serialize, Clone, Copy, PartialEq, Debug, JsonSchema)]
+#[schemars(rename = "GroupDifference")]
 pub struct Difference {
     /// The difference that was observed.
     pub observed: f64,

@@ -8,6 +8,7 @@ use std::fmt;
 use std::path::Path;
 
 use quorate_text_file::NotUnicode;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use toml::de::{DeArray, DeTable};
 
@@ -29,14 +30,22 @@ pub struct File {
     text: String,
 }
 
-#[derive(Deserialize, Default)]
+#[derive(Deserialize, Default, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 struct Sections {
+    /// The settings of the process, which are read only at the start.
     proxy: ProxySettings,
+    /// The services, by their names.
     services: BTreeMap<String, Service>,
 }
 
 impl File {
+    /// The JSON Schema of such a file.
+    #[must_use]
+    pub fn schema() -> serde_json::Value {
+        quorate_schema::of_file::<Sections>("The file of a Quorate proxy")
+    }
+
     /// Reads and checks a file. Relative paths in it count from `directory`.
     ///
     /// # Errors

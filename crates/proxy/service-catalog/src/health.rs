@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_timing::duration;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Protocol;
@@ -12,13 +13,14 @@ use crate::text::{is_default, words};
 const TEXT_BYTES_MAX: usize = 1024;
 
 /// An active health check.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table like { path = \"/health\" }")]
 pub struct Health {
-    /// How to ask. Default: `tcp` for a service of layer 4 unless a path, a host or a status is given, or else `http`.
+    /// `http`: `GET` has a status from 200 to 399. `tcp`: the connection opens. `grpc`: `grpc.health.v1.Health/Check` answers `SERVING`.
+    /// Default: `http`; `tcp` for a TCP or UDP service, unless `path`, `host` or `status` is given.
     #[serde(skip_serializing_if = "is_default")]
     pub kind: Option<HealthKind>,
-    /// The path of an HTTP check. Default: `/`.
+    /// The path and query of an HTTP check. Default: `/`.
     pub path: String,
     /// The `Host` of an HTTP or gRPC check. Default: `target_tls.server_name`, or the target's address.
     #[serde(skip_serializing_if = "is_default")]
@@ -29,18 +31,20 @@ pub struct Health {
     /// The service that a gRPC check asks about. Default: the whole server.
     #[serde(skip_serializing_if = "is_default")]
     pub grpc_service: Option<String>,
-    /// Another port on the target's host, which is asked without TLS and PROXY header. Default: the target's own.
+    /// Another port on the target's host. Default: the target's own.
     #[serde(skip_serializing_if = "is_default")]
     pub port: Option<u16>,
-    /// The time between two checks. Default: 2 s.
+    /// The pause between two checks, which varies by a tenth. Default: `2s`.
     #[serde(with = "duration::stored")]
+    #[schemars(with = "String")]
     pub interval: Duration,
-    /// How long a check may take. Default: 2 s.
+    /// How long a check may take. Default: `2s`.
     #[serde(with = "duration::stored")]
+    #[schemars(with = "String")]
     pub timeout: Duration,
-    /// After how many good checks in a row a target is healthy again. Default: 2.
+    /// So many successes in a row make it healthy again. Default: 2.
     pub rise: u32,
-    /// After how many bad checks in a row a target is unhealthy. Default: 3.
+    /// So many failures in a row make a target unhealthy. Default: 3.
     pub fall: u32,
 }
 
@@ -115,13 +119,14 @@ pub enum HealthKind {
 words!(HealthKind { Http = "http", Tcp = "tcp", Grpc = "grpc" });
 
 /// A program next to each target that answers with a line of HAProxy's agent check.
-#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Agent {
     /// Its port on the target's host.
     pub port: u16,
     /// The time between two questions. Default: 2 s.
     #[serde(default = "agent_interval", with = "duration::stored")]
+    #[schemars(with = "String")]
     pub interval: Duration,
 }
 

@@ -54,6 +54,6 @@ pub use route::Route;
 pub use rules::Rules;
 pub use service::{Protocol, ProxyProtocol, Retries, Service, TARGETS_MAX, TargetProtocol};
 pub use settings::ProxySettings;
-pub use target::{DEFAULT_GROUP, Target, WEIGHT_MAX};
+pub use target::{DEFAULT_GROUP, Target, TargetSettings, WEIGHT_MAX};
 pub use timeouts::Timeouts;
 pub use tls::{Certificate, TargetTls, Tls};

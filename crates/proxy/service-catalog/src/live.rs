@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::CertificateReport;
@@ -15,7 +16,7 @@ use crate::report::{Counts, ServiceReport};
 pub const TOKEN_VARIABLE: &str = "QUORATE_REPORT_TOKEN";
 
 /// A proxy's answer to `GET /report`.
-#[derive(Serialize, Deserialize, Clone, Debug, Default)]
+#[derive(Serialize, Deserialize, Clone, Debug, Default, JsonSchema)]
 #[serde(default)]
 pub struct ProxyReport {
     /// A random name of the process. Counters of two processes cannot be subtracted.
@@ -27,7 +28,7 @@ pub struct ProxyReport {
 }
 
 /// One service in a [`ProxyReport`].
-#[derive(Serialize, Deserialize, Clone, Debug, Default)]
+#[derive(Serialize, Deserialize, Clone, Debug, Default, JsonSchema)]
 #[serde(default)]
 pub struct ServedReport {
     /// The weights of its groups.

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A histogram has two to the power of this many buckets for each doubling of the latency.
@@ -14,7 +15,7 @@ const PRECISION_BITS: u32 = 3;
 const MICROS_MAX: u64 = (1 << 36) - 1;
 
 /// One service, since the proxy began to serve it.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default, JsonSchema)]
 #[serde(default)]
 pub struct ServiceReport {
     /// The present targets, in the order of the configuration.
@@ -55,7 +56,7 @@ impl ServiceReport {
 }
 
 /// One target, since it was added.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default, JsonSchema)]
 #[serde(default)]
 pub struct TargetReport {
     /// `host:port` or `unix:/path`.
@@ -114,7 +115,7 @@ impl TargetReport {
 }
 
 /// Whether a target gets requests, from best to worst.
-#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum TargetState {
     /// It has its whole share.
@@ -152,7 +153,7 @@ impl std::fmt::Display for TargetState {
 }
 
 /// The attempts that a target or a group has answered or failed. A retry counts again.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default, JsonSchema)]
 #[serde(default)]
 pub struct Counts {
     /// All of them, with the errors.
@@ -201,7 +202,7 @@ impl Counts {
 }
 
 /// Latencies in microseconds, in buckets that are at most an eighth as wide as their values.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default, JsonSchema)]
 #[serde(from = "WrittenHistogram", into = "WrittenHistogram")]
 pub struct Histogram {
     /// By bucket, up to the last one that is not empty.
@@ -210,8 +211,9 @@ pub struct Histogram {
 }
 
 /// The buckets that are not empty, each as its largest value and its count.
-#[derive(Serialize, Deserialize, Default)]
+#[derive(Serialize, Deserialize, Default, JsonSchema)]
 #[serde(default)]
+#[schemars(inline)]
 struct WrittenHistogram {
     buckets_us: Vec<(u64, u64)>,
     sum_us: u64,

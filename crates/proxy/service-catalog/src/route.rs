@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use regex::bytes::{Regex, RegexBuilder};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::address::is_host_name;
@@ -20,14 +21,16 @@ const CACHE_BYTES_MAX: usize = 256 << 10;
 const LIST_LENGTH_MAX: usize = 100;
 
 /// A route matches if all of its conditions hold. The first route that matches wins.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Debug, Default)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Debug, Default, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Route {
     /// Hosts without a port, in any case: `example.com`, or `*.example.com` for the names below it. Default: all.
     #[serde(with = "one_or_more", skip_serializing_if = "is_default")]
+    #[schemars(with = "quorate_schema::OneOrMore<String>")]
     pub host: Vec<String>,
     /// Methods, like `GET`. Default: all.
     #[serde(deserialize_with = "one_or_more::deserialize", skip_serializing_if = "is_default")]
+    #[schemars(with = "quorate_schema::OneOrMore<String>")]
     pub methods: Vec<String>,
     /// A prefix of whole segments: `/api` matches `/api` and `/api/users`, but not `/apis`.
     #[serde(skip_serializing_if = "is_default")]

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_timing::duration;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::rules::{Matched, Rules};
@@ -26,86 +27,91 @@ const TRUSTED_PROXIES_MAX: usize = 1_000;
 const RETRIES_MAX: u32 = 10;
 
 /// One service.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Debug, Default)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Debug, Default, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Service {
-    /// Where clients connect. Without an address, only a route or DNS leads here.
+    /// An address or a list; without one, only a route or DNS leads to the service. Default: none.
     #[serde(deserialize_with = "ListenAddress::one_or_more", skip_serializing_if = "is_default")]
+    #[schemars(with = "quorate_schema::OneOrMore<String>")]
     pub listen: Vec<ListenAddress>,
-    /// What clients speak.
+    /// `http` (HTTP/1.1 and HTTP/2), `http2` (only HTTP/2), `tcp` or `udp`. Default: `"http"`.
     #[serde(skip_serializing_if = "is_default")]
     pub protocol: Protocol,
-    /// Whether each connection must begin with a header of the PROXY protocol, version 1 or 2.
+    /// Each connection must begin with a PROXY header, v1 or v2. Default: `false`.
     #[serde(skip_serializing_if = "is_default")]
     pub accept_proxy_protocol: bool,
     /// TLS towards clients.
     #[serde(skip_serializing_if = "is_default")]
     pub tls: Option<Tls>,
-    /// Requests for other services. A request that matches no route goes to this service's targets.
+    /// The first route that matches wins, and a request without one goes to the targets. See [Routes and rules](../proxy/rules.md), and for TCP
+    /// [Routing by SNI](../proxy/transport.md#routing-by-sni).
     #[serde(skip_serializing_if = "is_default")]
     pub routes: Vec<Route>,
     /// What is done with each request that comes to this service, directly or by a route.
     #[serde(skip_serializing_if = "is_default")]
     pub rules: Rules,
-    /// The servers.
+    /// A list of `"host:port"`, `"unix:/path"`, or tables with the keys of a target. Default: none.
     #[serde(skip_serializing_if = "is_default")]
+    #[schemars(with = "Vec<quorate_schema::Either<String, Target>>")]
     pub targets: Vec<Target>,
-    /// The election whose leader is the only target that gets requests. It needs a cluster.
+    /// Only the target that leads [this election](../proxy/elections.md) gets requests; needs a cluster. Default: none.
     #[serde(skip_serializing_if = "is_default")]
     pub election: Option<String>,
-    /// How a target is chosen.
+    /// How a target is chosen. Default: `round-robin`.
     #[serde(skip_serializing_if = "is_default")]
     pub policy: Policy,
-    /// What the policy `hash` hashes. Default: the client's address.
+    /// What the policy `hash` hashes: `client`, `path`, `header:NAME` or `cookie:NAME`. Default: `client`.
     #[serde(skip_serializing_if = "is_default")]
     pub hash_by: Option<Key>,
-    /// The groups of an experiment, with their weights.
+    /// Weights like `{ stable = 90, canary = 10 }`; they must name the group of each target. Default: none.
     #[serde(skip_serializing_if = "is_default")]
     pub groups: BTreeMap<String, u32>,
-    /// What keeps a client in its group. The proxy sets a cookie that is named here.
+    /// What keeps a client in its group: `cookie:NAME`, `header:NAME`, `client` or `path`. Default: none.
     #[serde(skip_serializing_if = "is_default")]
     pub sticky: Option<Key>,
-    /// What keeps a client with its target.
+    /// What keeps a client with [its target](../proxy/balancing.md#affinity): `cookie:NAME`, `client`, `header:NAME` or `app-cookie:NAME`.
+    /// Default: none.
     #[serde(skip_serializing_if = "is_default")]
     pub affinity: Option<Affinity>,
-    /// Requests or connections in flight to each target from each proxy. Default: no limit.
+    /// Requests or connections in flight from one proxy to each target. Default: no limit.
     #[serde(skip_serializing_if = "is_default")]
     pub connections_max: Option<u32>,
-    /// Where requests wait while every target is at its limit.
+    /// Where requests wait while all targets are at their limit; length 0 refuses at once.
     #[serde(skip_serializing_if = "is_default")]
     pub queue: Queue,
-    /// When a failing target is ejected.
+    /// When failing targets are left out.
     #[serde(skip_serializing_if = "is_default")]
     pub outliers: Outliers,
-    /// How long a new or recovered target takes to reach its weight. Default: 0.
+    /// How long a new or recovered target takes to reach its weight. Default: `"0s"`.
     #[serde(with = "duration::stored", skip_serializing_if = "is_default")]
+    #[schemars(with = "String")]
     pub slow_start: Duration,
     /// The active health check.
     #[serde(skip_serializing_if = "is_default")]
     pub health: Option<Health>,
-    /// Whether only targets that pass their check have traffic: what is in flight to a target ends when the check marks it down, and a
-    /// target gets nothing before its first check.
+    /// [ends what is in flight](../proxy/targets.md#failover-of-a-database) to a target that its check marks down; a target gets nothing before
+    /// its first check. Default: `false`.
     #[serde(skip_serializing_if = "is_default")]
     pub close_on_down: bool,
     /// The agent that tells a target's limit and readiness.
     #[serde(skip_serializing_if = "is_default")]
     pub agent: Option<Agent>,
-    /// What the targets of an HTTP service speak.
+    /// What the targets of an HTTP service speak; gRPC needs `http2`. Default: `http1`.
     #[serde(skip_serializing_if = "is_default")]
     pub target_protocol: TargetProtocol,
     /// TLS towards targets.
     #[serde(skip_serializing_if = "is_default")]
     pub target_tls: Option<TargetTls>,
-    /// The header that tells targets the client's address.
+    /// The version of the PROXY header that tells targets the client's address. Default: none.
     #[serde(skip_serializing_if = "is_default")]
     pub send_proxy_protocol: Option<ProxyProtocol>,
-    /// The clients whose `X-Forwarded-*`, `Forwarded` and `X-Request-Id` are kept.
+    /// Networks like `"10.0.0.0/8"` whose forwarding headers and request ids are kept. Default: none.
     #[serde(skip_serializing_if = "is_default")]
     pub trusted_proxies: Vec<Network>,
-    /// The header in which those proxies name the client. Default: `X-Forwarded-For`, or else `Forwarded`, or else `X-Real-IP`.
+    /// Where those proxies [name the client](../proxy/http.md#behind-another-proxy). Default: `X-Forwarded-For`, `Forwarded` or `X-Real-IP`.
     #[serde(skip_serializing_if = "is_default")]
     pub client_address_header: Option<String>,
-    /// How often a request is sent again, where that is safe and the budget allows.
+    /// How often a request is sent again where that is safe, up to 10. Default: `2`.
     #[serde(skip_serializing_if = "is_default")]
     pub retries: Retries,
     /// How long each phase may take.
@@ -239,7 +245,7 @@ impl Service {
 }
 
 /// How often a request is sent again. 0 to 10. Default: 2.
-#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug, JsonSchema)]
 #[serde(transparent)]
 pub struct Retries(pub u32);
 

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_timing::duration;
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::ListenAddress;
@@ -14,31 +15,33 @@ const THREADS_MAX: usize = 256;
 const DOMAIN_BYTES_MAX: usize = 200;
 
 /// The settings of a proxy process. They are read when it starts.
-#[derive(Deserialize, Clone, PartialEq, Debug)]
+#[derive(Deserialize, Clone, PartialEq, Debug, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ProxySettings {
-    /// Threads that serve clients. 1 to 256. Default: one for each core.
+    /// Threads that serve clients, up to 256. Default: one for each core.
     pub threads: Option<usize>,
-    /// Where health, metrics and reports are served.
+    /// The address of `/health`, `/metrics` and `/report`. Default: none.
     pub admin: Option<ListenAddress>,
-    /// Where DNS is served, over UDP and TCP.
+    /// The address of [DNS](../proxy/health-and-dns.md), over UDP and TCP. Default: none.
     pub dns: Option<ListenAddress>,
-    /// The domain of the names that DNS answers. Default: `quorate`.
+    /// The domain of its names, up to 200 bytes. Default: `"quorate"`.
     pub dns_domain: String,
-    /// The file of the access log, or `-` for standard output.
+    /// The file of [the access log](../proxy/overview.md#the-access-log), or `"-"` for standard output. Default: none.
     pub access_log: Option<PathBuf>,
-    /// The share of requests that is logged, from 0 to 1. Default: 1.
+    /// The share of requests that is logged. Default: `1`.
     pub access_log_sample: f64,
-    /// Open connections of clients. Default: what the limit on open files allows.
+    /// Open connections and UDP flows of all services. Default: [by open files](limits.md#the-proxys-process).
     pub clients_max: Option<usize>,
-    /// How long open connections may go on after SIGTERM or a takeover. Default: 30 s.
+    /// How long connections may go on during [a drain](../proxy/overview.md#draining). Default: `"30s"`.
     #[serde(with = "duration::stored")]
+    #[schemars(with = "String")]
     pub drain_timeout: Duration,
-    /// The Unix socket over which a new process takes over the listening sockets.
+    /// The Unix socket for [replacing the binary](../proxy/overview.md#replacing-the-binary). Default: none.
     pub takeover: Option<PathBuf>,
-    /// The folders below which Unix sockets may be targets. Default: none for the services of a cluster, and all for those of a file.
+    /// The folders below which [Unix sockets](../proxy/targets.md#unix-sockets) may be targets. Default: all; with a cluster, none.
     pub socket_dirs: Vec<PathBuf>,
-    /// The folder for what a proxy needs after a restart. Default: that of its systemd unit, or one in the user's state folder.
+    /// The folder for what a proxy needs after a restart, such as [the services of its cluster](../proxy/services.md#when-the-cluster-is-away).
+    /// Default: `$STATE_DIRECTORY`, or `$XDG_STATE_HOME/quorate/proxy`, or `~/.local/state/quorate/proxy`.
     pub state: Option<PathBuf>,
 }
 

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -14,27 +15,28 @@ pub const DEFAULT_GROUP: &str = "default";
 pub const WEIGHT_MAX: u32 = 10_000;
 
 /// One target of a service.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, JsonSchema)]
 #[serde(remote = "Self", deny_unknown_fields)]
+#[schemars(!remote)]
 pub struct Target {
-    /// `host:port` or `unix:/path`, unique within the service.
+    /// An IP address or a [DNS name](../proxy/targets.md#names), and a port, or `unix:/path`; not the service's own `listen` address.
     pub address: String,
-    /// Its share, relative to the other targets of its group. 0 to [`WEIGHT_MAX`]; 0 receives nothing. Default: 1.
+    /// Its share within its group, from 0 to 10,000. Default: `1`.
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub weight: u32,
-    /// Its group in an experiment. Default: [`DEFAULT_GROUP`].
+    /// Its group in [an experiment](../proxy/experiments.md). Default: `"default"`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub group: Option<String>,
-    /// Requests or connections in flight to this target from each proxy. Default: the service's limit.
+    /// Its own limit. Default: the service's.
     #[serde(default, skip_serializing_if = "is_default")]
     pub connections_max: Option<u32>,
-    /// Whether it only finishes what it has.
+    /// It gets no new clients. Default: `false`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub draining: bool,
-    /// Whether it gets requests only while the other targets of its group cannot be used.
+    /// It [stands by](../proxy/targets.md#backups) for the other targets of its group. Default: `false`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub backup: bool,
-    /// The port of its health check. Default: `health.port` of the service.
+    /// The port of its health check. Default: `health.port`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub health_port: Option<u16>,
 }
@@ -90,6 +92,24 @@ impl Target {
             return Err(format!("{address} has no name that TLS could verify: add target_tls.server_name"));
         }
         Ok(())
+    }
+}
+
+/// The settings of a target whose address is given elsewhere.
+pub enum TargetSettings {}
+
+impl JsonSchema for TargetSettings {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "TargetSettings".into()
+    }
+
+    fn json_schema(schemas: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        let mut schema = Target::json_schema(schemas);
+        schema.remove("required");
+        if let Some(members) = schema.get_mut("properties").and_then(serde_json::Value::as_object_mut) {
+            members.shift_remove("address");
+        }
+        schema
     }
 }
 

@@ -3,6 +3,10 @@
 /// Implements `Serialize` and `Deserialize` with a type's `Display` and `FromStr`.
 macro_rules! as_text {
     ($name:ident) => {
+        quorate_schema::written_as!($name, String);
+        $crate::text::as_text!(without schema $name);
+    };
+    (without schema $name:ident) => {
         impl serde::Serialize for $name {
             fn serialize<S: serde::Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
                 output.collect_str(self)
@@ -50,7 +54,21 @@ macro_rules! words {
             }
         }
 
-        $crate::text::as_text!($name);
+        impl schemars::JsonSchema for $name {
+            fn inline_schema() -> bool {
+                true
+            }
+
+            fn schema_name() -> std::borrow::Cow<'static, str> {
+                stringify!($name).into()
+            }
+
+            fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+                schemars::json_schema!({"type": "string", "enum": [$($word),+]})
+            }
+        }
+
+        $crate::text::as_text!(without schema $name);
     };
 }
 pub(crate) use words;

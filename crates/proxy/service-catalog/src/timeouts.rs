@@ -3,29 +3,36 @@
 use std::time::Duration;
 
 use quorate_timing::duration;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A limit for each phase. Each is more than 0.
-#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Timeouts {
     /// For a connection to a target, with its TLS handshake. Default: 5 s.
     #[serde(with = "duration::stored")]
+    #[schemars(with = "String")]
     pub connect: Duration,
     /// For a client's handshake, and for the head of its request. Default: 10 s.
     #[serde(with = "duration::stored")]
+    #[schemars(with = "String")]
     pub request_head: Duration,
     /// For the head of the target's response. Default: 60 s.
     #[serde(with = "duration::stored")]
+    #[schemars(with = "String")]
     pub response_head: Duration,
     /// For a body that makes no progress. Default: 60 s.
     #[serde(with = "duration::stored")]
+    #[schemars(with = "String")]
     pub body: Duration,
     /// For a connection between requests. Default: 60 s.
     #[serde(with = "duration::stored")]
+    #[schemars(with = "String")]
     pub idle: Duration,
     /// For a WebSocket or TCP connection on which nothing is sent. Default: 1 h.
     #[serde(with = "duration::stored")]
+    #[schemars(with = "String")]
     pub tunnel: Duration,
 }
 

@@ -2,13 +2,14 @@
 
 use std::path::PathBuf;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::text::is_default;
 use crate::{Acme, ListenAddress};
 
 /// TLS towards clients.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Tls {
     /// The certificates, of which the client's server name chooses one.
@@ -43,7 +44,7 @@ impl Tls {
 }
 
 /// A certificate with its key.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Certificate {
     /// The certificate, followed by its chain.
@@ -53,7 +54,7 @@ pub struct Certificate {
 }
 
 /// TLS towards targets.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct TargetTls {
     /// The authorities that sign the targets' certificates. Default: those of the system.

@@ -176,6 +176,32 @@ pub enum Command {
     },
     /// Write the manual pages.
     Man(man::ManArgs),
+    /// Print the JSON Schema of a configuration file, for editors.
+    #[command(after_help = "Example:
+  quorate schema node > node.schema.json    # then begin the file with the line `#:schema ./node.schema.json`")]
+    Schema {
+        /// Whose file.
+        of: FileKind,
+    },
+}
+
+/// The configuration files.
+#[derive(clap::ValueEnum, Clone, Copy, Debug)]
+pub enum FileKind {
+    /// That of `quorate serve`.
+    Node,
+    /// That of `quorate proxy`.
+    Proxy,
+}
+
+impl FileKind {
+    fn print_schema(self) -> anyhow::Result<()> {
+        let schema = match self {
+            Self::Node => quorate_node::config::Config::schema(),
+            Self::Proxy => quorate_service_catalog::File::schema(),
+        };
+        Ok(writeln!(std::io::stdout(), "{schema:#}")?)
+    }
 }
 
 impl Command {
@@ -303,6 +329,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         Command::Keeper { owner, run } => match quorate_job::keep(owner, &run)? {},
         Command::JsonataWorker => Ok(quorate_jsonata::serve()?),
         Command::Man(args) => man::run(&args, program()),
+        Command::Schema { of } => of.print_schema(),
         Command::Completion { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut program(), "quorate", &mut script);

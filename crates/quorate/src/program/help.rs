@@ -38,7 +38,7 @@ pub const GROUPS: [(&str, &[&str]); 9] = [
     ),
     ("Users", &["user", "role", "auth"]),
     ("Prove and measure", &["check", "simulate", "trace", "bench", "latency"]),
-    ("Shell", &["completion", "man"]),
+    ("Shell", &["completion", "man", "schema"]),
 ];
 
 /// Gives `program` a help that lists its commands under the headings of [`GROUPS`].

@@ -123,8 +123,6 @@ async fn a_removed_node_that_still_talks_is_refused_and_counted_and_the_cluster_
             });
             cluster.nodes[at].says("node 3 is not known to this one");
         }
-        // Node 3 forwards requests to the other nodes, as any client could.
-        cluster.nodes[2].put("by others", "1").await.expect("it is no member, and passes it on");
         // Only a node of the cluster can change the cluster. Node 3 says so before the request times out.
         until("it knows that it was removed", || {
             run(&cluster.nodes[2], &["chain", "resize", "2", "--timeout-s", "1"])
@@ -132,9 +130,11 @@ async fn a_removed_node_that_still_talks_is_refused_and_counted_and_the_cluster_
                 .contains("ask another one")
                 .then_some(())
         });
+        let refusal = cluster.nodes[2].put("by others", "1").await.expect_err("it passes nothing on");
+        assert!(format!("{refusal:?}").contains("this node was removed"), "{refusal:?}");
         for at in [0, 1] {
             cluster.nodes[at].put("after", "2").await.expect("a put");
-            assert_eq!(cluster.nodes[at].keys().await, ["after", "before", "by others"]);
+            assert_eq!(cluster.nodes[at].keys().await, ["after", "before"]);
         }
         cluster.nodes[2].kill();
         cluster.nodes[2].start();

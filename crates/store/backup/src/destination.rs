@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_sigv4::{encode, parse_timestamp, timestamp};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::s3::{Bucket, S3Config};
@@ -38,7 +39,7 @@ enum Place {
 }
 
 /// A backup that was written to its end.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Backup {
     /// When it was begun, in seconds since 1970.
     pub time_s: u64,

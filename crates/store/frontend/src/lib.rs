@@ -11,7 +11,7 @@
 //! The layers of rooms, highest first:
 //!
 //! ```text
-//! serve                                # answers the frontends of other nodes
+//! serve versions                       # answers the frontends of other nodes; versions of a base
 //! frontend                             # puts the roles together
 //! keys elections                       # clients' reads and writes; the stream of an election's leaders
 //! watch two_phase_commit               # clients' watches; transactions over several keyspaces
@@ -54,6 +54,7 @@ mod stores;
 mod survey;
 mod tenants;
 pub mod two_phase_commit;
+mod versions;
 mod watch;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -71,11 +72,11 @@ pub use keys::Keys;
 pub use limits::{AnswerSender, Answers, Limits, MemoryPermit, http2, offload, offload_message};
 pub use removal::{RemovalError, Removals};
 pub use request::{
-    BranchRequest, Call, Checksum, Connection, Events, Fits, Granted, History, HistoryRequest, InternalRequest,
-    LeaderEvent, LeasedRequest, Listener, Listing, LockQueue, LockQueues, LockRequest, Maintenance, Name, Names,
-    NamesRequest, Pages, RangeReply, RangeRequest, Reply, Request, ReshardRequest, Selection, Shard, StreamedRange,
-    TurnRequest, TxnReply, VersionsFound, VersionsReply, VersionsRequest, WatchAnswer, WatchEnd, WatchRequest,
-    WatchSpec, WholeRange, are_slow_to_encode, spans_of, typed,
+    BranchRequest, Call, Checksum, Connection, Deleted, Events, Fits, Granted, History, HistoryRequest,
+    InternalRequest, LeaderEvent, LeasedRequest, Listener, Listing, LockQueue, LockQueues, LockRequest, Maintenance,
+    Name, Names, NamesRequest, Pages, RangeReply, RangeRequest, Reply, Request, ReshardRequest, Selection, Shard,
+    StreamedRange, TurnRequest, TxnReply, VersionsFound, VersionsReply, VersionsRequest, WatchAnswer, WatchEnd,
+    WatchRequest, WatchSpec, WholeRange, are_slow_to_encode, spans_of, typed,
 };
 pub use resharder::Resharder;
 pub use serve::serve_nodes;
@@ -83,6 +84,7 @@ pub use stop::{LINGER, Stop};
 pub use stores::{Store, Stores, after, message_bytes};
 pub use survey::{Respondent, Survey, Unanswered};
 pub use tenants::Tenants;
+pub use versions::{Base, BaseError};
 pub use watch::{WatchRequests, WatchStream, Watches};
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

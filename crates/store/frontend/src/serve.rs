@@ -191,8 +191,8 @@ async fn reply(frontend: &Frontend, call: &Call, request: Request) -> Result<Bod
     let mut reply = match request {
         Request::Range(range) => Reply::Range(frontend.keys.range(call, range).await?),
         Request::Change(Command::Delete(delete)) => {
-            let (revision, count, prev_kvs, _) = frontend.keys.delete(call, delete).await?;
-            Reply::Changed(revision, Done::Delete(count, prev_kvs))
+            let deleted = frontend.keys.delete(call, delete).await?;
+            Reply::Changed(deleted.revision, Done::Delete(deleted.count, deleted.previous))
         }
         Request::Change(command) if !matches!(command, Command::Put(_) | Command::Txn(_) | Command::Compact(_)) => {
             return Err(Error::UnexpectedReply); // no client can ask for it

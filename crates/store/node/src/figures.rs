@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The time that one sample covers.
@@ -25,7 +26,7 @@ pub struct Figures {
 pub struct Samples(VecDeque<Sample>);
 
 /// What a node did in one interval.
-#[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Sample {
     /// When the interval ended, by the node's wall clock, in milliseconds since 1970. It is a multiple of [`INTERVAL`], so that the samples
     /// of all nodes line up.
@@ -52,7 +53,7 @@ pub struct Sample {
 }
 
 /// Two points of a distribution. They are estimated from buckets that double in width, so each is right within a factor of two.
-#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Percentiles {
     /// The median.
     pub p50: f64,
@@ -61,7 +62,7 @@ pub struct Percentiles {
 }
 
 /// The requests that one keyspace has served in the last interval.
-#[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Rates {
     /// Its reads.
     pub reads_per_s: f64,

@@ -230,7 +230,8 @@ impl Metrics {
         page.counter("etcd_debugging_lease_revoked_total", "Leases revoked here.", succeeded(Rpc::LeaseRevoke));
         for rpc in Rpc::ALL {
             let Calls { started, handled } = &self.calls[*rpc as usize];
-            let labels = labels(*rpc);
+            let (service, method) = rpc.names();
+            let labels = [("grpc_method", method), ("grpc_service", service), ("grpc_type", type_of(*rpc))];
             page.labelled(&labels, |page| page.counter("grpc_server_started_total", "Calls that began.", started));
             let codes = CODES.into_iter().zip(handled);
             for (code, count) in codes.filter(|(code, count)| *code == "OK" || count.get() > 0) {
@@ -243,13 +244,11 @@ impl Metrics {
 
     fn put_process(&self, page: &mut Page) {
         page.gauge("process_start_time_seconds", "When the process started.", self.started_at_ms as f64 / 1000.0);
-        for (bytes, name) in [
-            (resident_bytes(), "process_resident_memory_bytes"),
-            (memory_bytes("VmSize:"), "process_virtual_memory_bytes"),
-        ] {
-            if let Some(bytes) = bytes {
-                page.gauge(name, "Memory of the process.", bytes);
-            }
+        if let Some(bytes) = resident_bytes() {
+            page.gauge("process_resident_memory_bytes", "Memory of the process that is in RAM.", bytes);
+        }
+        if let Some(bytes) = memory_bytes("VmSize:") {
+            page.gauge("process_virtual_memory_bytes", "Memory that the process has mapped.", bytes);
         }
         if let Some(time) = cpu_time() {
             page.counter("process_cpu_seconds_total", "CPU time of the process.", time);
@@ -291,12 +290,16 @@ fn put_member(member_id: u64, quota_bytes: u64, page: &mut Page) {
     if quota_bytes > 0 {
         page.gauge("etcd_server_quota_backend_bytes", "The quota.", quota_bytes);
     }
-    let mut put_text = |name, help, label| page.labelled(&[label], |page| page.gauge(name, help, true));
-    let id = format!("{member_id:x}");
-    put_text("etcd_server_id", "This member.", ("server_id", id.as_str()));
-    put_text("etcd_server_version", "The version that clients are told.", ("server_version", VERSION));
+    page.labelled(&[("server_id", &format!("{member_id:x}"))], |page| {
+        page.gauge("etcd_server_id", "This member.", true)
+    });
+    page.labelled(&[("server_version", VERSION)], |page| {
+        page.gauge("etcd_server_version", "The version that clients are told.", true)
+    });
     let cluster = CLUSTER_VERSION.rsplit_once('.').map_or(CLUSTER_VERSION, |(minor, _)| minor);
-    put_text("etcd_cluster_version", "The version of the cluster's protocol.", ("cluster_version", cluster));
+    page.labelled(&[("cluster_version", cluster)], |page| {
+        page.gauge("etcd_cluster_version", "The version of the cluster's protocol.", true)
+    });
 }
 
 fn put_store(view: &View, page: &mut Page) {
@@ -310,12 +313,10 @@ fn put_store(view: &View, page: &mut Page) {
     page.gauge("quorate_leases", "How many leases there are.", view.lease_count());
 }
 
-fn labels(rpc: Rpc) -> [(&'static str, &'static str); 3] {
-    let (service, method) = rpc.names();
-    let kind = match rpc.kind() {
+fn type_of(rpc: Rpc) -> &'static str {
+    match rpc.kind() {
         Kind::Stream if rpc.takes_many() => "bidi_stream",
         Kind::Stream => "server_stream",
         Kind::Unary | Kind::Wait => "unary",
-    };
-    [("grpc_method", method), ("grpc_service", service), ("grpc_type", kind)]
+    }
 }

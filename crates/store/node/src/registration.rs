@@ -11,13 +11,14 @@ use quorate_model::Feature;
 use quorate_model::NodeId;
 use quorate_protocols::paxos::log::{Outcome, Request};
 use quorate_runtime::clock;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{Config, DefaultKeyspace, MemberConfig, is_address};
 use crate::keyspace::{Keyspace, Refusal};
 
 /// A node that wants to be registered.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Newcomer {
     /// The address where other nodes will find it.
@@ -27,7 +28,7 @@ pub struct Newcomer {
 }
 
 /// What a registered node has to know to start.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Welcome {
     /// Its number.
     pub node: u32,
@@ -72,7 +73,7 @@ impl Welcome {
 }
 
 /// The addresses of a node.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NodeAddress {
     /// Its number.
     pub node: u32,

@@ -14,10 +14,11 @@ use quorate_metrics::Page;
 use quorate_model::Feature;
 use quorate_model::NodeId;
 use quorate_protocols::paxos::log::Request;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::config::settings::{NAMES, in_force, name, text};
+use crate::config::settings::{SETTINGS, in_force, name, text};
 use crate::keyspace::{Directory, Keyspace};
 
 /// The least time between two looks at the decisions, and so between two reports of a node.
@@ -26,7 +27,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 const FOUNDING_REVISION: u64 = 1;
 
 /// The settings, as one node knows them.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "SettingsOverview")]
 pub struct Overview {
     /// Whether the cluster holds the settings. Below feature level 5, each node follows its own file.
     pub is_shared: bool,
@@ -37,7 +39,8 @@ pub struct Overview {
 }
 
 /// A value that is in force.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "SettingRow")]
 pub struct Row {
     /// The name of the setting.
     pub name: String,
@@ -49,6 +52,7 @@ pub struct Row {
     /// The value.
     pub value: String,
     /// Where it comes from: `command`, `files`, `own file` or `default`.
+    #[schemars(extend("enum" = ["command", "files", "own file", "default"]))]
     pub source: String,
     /// For the quota of a user: what counts for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -56,7 +60,8 @@ pub struct Row {
 }
 
 /// What counts for the quota of a user.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "QuotaUse")]
 pub struct Used {
     /// The names of the keyspaces.
     pub keyspaces: BTreeSet<String>,
@@ -65,7 +70,8 @@ pub struct Used {
 }
 
 /// A value in a node's file that is not in force.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "SettingDifference")]
 pub struct Difference {
     /// The node.
     pub node: u32,
@@ -85,7 +91,7 @@ impl Overview {
     pub fn of(state: &State, own: &Values) -> Self {
         let settings = &state.settings;
         let named = settings.commanded.keys().chain(settings.adopted.keys()).chain(own.keys()).cloned();
-        let keys: BTreeSet<_> = named.chain(NAMES.map(|(setting, _)| Key::of_cluster(setting))).collect();
+        let keys: BTreeSet<_> = named.chain(SETTINGS.map(|declared| Key::of_cluster(declared.setting))).collect();
         let quotas: Vec<_> = state.user_quotas().collect();
         let used = |key: &Key| {
             let quota = quotas.iter().find(|quota| key.setting == Setting::Quota && key.user() == Some(&quota.user))?;

@@ -4,13 +4,15 @@ use std::sync::Arc;
 
 use quorate_frontend::{Error, Frontend};
 use quorate_herd::{Error as HerdError, FIRST_SHARD, Herd, SHARD_COUNT_MAX};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::placement::{chains, in_service};
 use crate::{Exception, Workflows, exception, stores};
 
 /// The shards of workflows. A cluster that has never had a workflow has none.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "WorkflowShards")]
 pub struct ShardList {
     /// In the order in which they were added.
     pub shards: Vec<ShardRow>,
@@ -19,7 +21,8 @@ pub struct ShardList {
 }
 
 /// One shard.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "WorkflowShard")]
 pub struct ShardRow {
     /// The name of its keyspace.
     pub name: String,

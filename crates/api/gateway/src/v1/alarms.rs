@@ -1,34 +1,57 @@
 //! `/v1/alarms`: the alarms that make a store refuse requests. They are those of etcd's API, and NOSPACE for each other
 //! keyspace that has reached its quota. etcd's API leaves these out, since its health checks would fail for one full keyspace.
-//!
-//! | request | what it does |
-//! |---------|--------------|
-//! | `GET /v1/alarms` | lists them |
-//! | `DELETE /v1/alarms` | disarms all, or with `?node=1&alarm=NOSPACE` only these, and lists what it has disarmed |
 
-use http::request::Parts;
 use quorate_frontend::Frontend;
 use quorate_kv::{Alarm, AlarmKind};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::error::Refused;
+use super::content::{Reply, Served};
+use super::parameter::query;
+use super::permission::Needs;
+use super::request::Head;
 use super::request::Query;
+use super::route::routes;
 use super::status::full_keyspaces;
-use crate::pages::to_json;
 use crate::service::Services;
 
 /// The path of the list.
 pub const PATH: &str = "/v1/alarms";
 
+routes! {
+    |services, name, head, body|
+
+    /// List the alarms that are raised.
+    ///
+    /// The list of etcd's API, and NOSPACE for each other keyspace that has reached its quota. It needs a chain that serves; `/v1/status` does
+    /// not.
+    listAlarms: GET "/v1/alarms" -> AlarmList {
+        needs: Needs::Login,
+        run: list(services),
+    }
+
+    /// Disarm alarms.
+    ///
+    /// Remove their cause first, or they are raised again.
+    disarmAlarms: DELETE "/v1/alarms" -> AlarmList {
+        needs: Needs::Root("Alarm"),
+        run: disarm(services.frontend(), head),
+        parameters: &[
+            query("node", "Only the alarms about this node.").number(),
+            query("alarm", "Only those of this kind.").one_of(&["NOSPACE", "CORRUPT"]),
+        ],
+    }
+}
+
 /// Some alarms.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AlarmList {
     /// The alarms.
     pub alarms: Vec<ListedAlarm>,
 }
 
 /// An alarm in the list.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ListedAlarm {
     /// The alarm.
     #[serde(flatten)]
@@ -45,7 +68,7 @@ impl From<AlarmRow> for ListedAlarm {
 }
 
 /// An alarm.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AlarmRow {
     /// The node that it is about.
     pub node: u64,
@@ -54,7 +77,7 @@ pub struct AlarmRow {
 }
 
 /// The kinds of alarms, as etcd names them.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum AlarmName {
     /// The store has reached its quota.
@@ -84,20 +107,19 @@ impl From<Alarm> for AlarmRow {
     }
 }
 
-/// Answers with the alarms that are raised, as JSON.
-pub(super) async fn list(services: &Services) -> Result<String, Refused> {
+async fn list(services: &Services) -> Served<AlarmList> {
     let (_, raised) = services.frontend().alarms.list(&|_| true).await.map_err(|error| error.of_read())?;
     let mut list = list_of(raised);
     for (keyspace, node) in full_keyspaces(services).await? {
         let row = AlarmRow { node: node.into(), alarm: AlarmName::NoSpace };
         list.alarms.push(ListedAlarm { row, keyspace: Some(keyspace) });
     }
-    Ok(to_json(&list))
+    Ok(Reply::of(&list))
 }
 
 /// Disarms alarms, and answers with them.
-pub(super) async fn disarm(frontend: &Frontend, head: &Parts) -> Result<String, Refused> {
-    let query = Query::of(head, &["node", "alarm"])?;
+async fn disarm(frontend: &Frontend, head: &Head) -> Served<AlarmList> {
+    let query = Query::of(head)?;
     let node = query.parsed("node", |text| text.parse::<u64>().map_err(|error| error.to_string()))?;
     let name = query.parsed("alarm", |text| {
         let known = [AlarmName::NoSpace, AlarmName::Corrupt].into_iter().find(|name| name.as_str() == text);
@@ -108,7 +130,7 @@ pub(super) async fn disarm(frontend: &Frontend, head: &Parts) -> Result<String, 
         node.is_none_or(|node| row.node == node) && name.is_none_or(|name| row.alarm == name)
     };
     let (_, lowered) = frontend.alarms.lower(&is_wanted).await?;
-    Ok(to_json(&list_of(lowered)))
+    Ok(Reply::of(&list_of(lowered)))
 }
 
 fn list_of(alarms: Vec<Alarm>) -> AlarmList {

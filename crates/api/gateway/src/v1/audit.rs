@@ -8,16 +8,20 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::request::Parts;
 use quorate_frontend::auth::{AuditEntry, AuditFile, AuditFilter, AuditLines, AuditPosition, Event};
 use quorate_frontend::offload;
 use quorate_model::NodeId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::error::Refused;
+use super::content::{Reply, Served};
 use super::page;
+use super::parameter::{LIMIT, query};
+use super::permission::Needs;
+use super::request::Head;
 use super::request::{Query, text};
-use crate::pages::to_json;
+use super::route::routes;
+use crate::refusal::Refused;
 use crate::service::Services;
 use crate::survey::{Answers, Question, SilentNode, ask, ask_all};
 
@@ -25,11 +29,32 @@ use crate::survey::{Answers, Question, SilentNode, ask, ask_all};
 pub const PATH: &str = "/v1/audit";
 /// How long a node may take to search.
 const SEARCH_MAX: Duration = Duration::from_secs(3);
+
+routes! {
+    |services, name, head, body|
+
+    /// List the audit logs of all nodes, newest first.
+    ///
+    /// Needs the role `root`. A page may be short or empty although more follow.
+    listAudit: GET "/v1/audit" -> AuditPage {
+        needs: Needs::Root("read the audit log"),
+        run: list(services, head),
+        parameters: &[
+            query("event", "Only lines about this.").one_of(&["change", "admin", "login", "refusal"]),
+            query("user", "Only the requests of this user."),
+            query("node", "Only the lines of this node.").at_least(1),
+            query("search", "Only lines with this text in `what`, `outcome` or `address`, in any case."),
+            query("since", "Only the lines since then: an age such as `15m`, or a time of RFC 3339."),
+            LIMIT,
+            query("before", "A cursor, as `next` has it. It holds at any node."),
+        ],
+    }
+}
 /// The files, with their letters in a cursor.
 const FILES: [(AuditFile, &str); 2] = [(AuditFile::Changes, "c"), (AuditFile::Accesses, "a")];
 
 /// A page of the audit log.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AuditPage {
     /// The lines, newest first.
     pub entries: Vec<AuditRow>,
@@ -41,7 +66,7 @@ pub struct AuditPage {
 }
 
 /// A line, with the node that wrote it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AuditRow {
     /// The number of the node.
     pub node: u32,
@@ -87,9 +112,8 @@ impl Question for AuditSearch {
     }
 }
 
-/// Answers with a page, as JSON.
-pub(super) async fn list(services: &Services, head: &Parts) -> Result<String, Refused> {
-    let query = Query::of(head, &["event", "user", "node", "search", "since", "limit", "before"])?;
+async fn list(services: &Services, head: &Head) -> Served<AuditPage> {
+    let query = Query::of(head)?;
     let limit = page::limit(&query)? as usize;
     let mut marks = query.get("before").map_or(Ok(Vec::new()), |cursor| parse_cursor(&text(cursor)))?;
     let question = AuditSearch { filter: filter(&query)?, marks: marks.clone(), limit };
@@ -109,7 +133,7 @@ pub(super) async fn list(services: &Services, head: &Parts) -> Result<String, Re
     let has_more = sources.iter().any(|source| source.next().is_some());
     marks.extend(sources.iter().map(Source::mark));
     let next = has_more.then(|| page::next(PATH, &query, "before", cursor(&marks).as_bytes()));
-    Ok(to_json(&AuditPage { entries, unanswered, next }))
+    Ok(Reply::of(&AuditPage { entries, unanswered, next }))
 }
 
 fn filter(query: &Query) -> Result<AuditFilter, Refused> {

@@ -1,30 +1,29 @@
 //! Scheduled backups and snapshots.
 //!
-//! | request | what it does |
-//! |---------|--------------|
-//! | `GET /v1/backups/schedules` | shows the schedule of each node that has one, and how its last attempt ended |
-//! | `GET /v1/backups?node=N` | lists the backups at the destination of that node, newest first |
-//! | `POST /v1/snapshot?without=A,B` | saves a snapshot, as etcd's Snapshot call does |
-//!
 //! Rejected: one list for all nodes. Nodes cannot tell whether two folders of the same name are one.
 
 use std::time::Duration;
 
-use http::request::Parts;
-use http::{Response, StatusCode, header};
+use http::header;
 use quorate_frontend::Answers;
 use quorate_frontend::snapshot::{Backup, ScheduleStatus, SnapshotError};
 use quorate_model::NodeId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tonic::Status;
-use tonic::body::Body;
 
-use super::error::Refused;
+use super::content::{Raw, Reply, Served};
+use super::page;
+use super::parameter::{LIMIT, query};
+use super::permission::Needs;
+use super::request::Head;
 use super::request::{Query, text};
-use super::{download, page};
-use crate::pages::to_json;
+use super::route::routes;
+use crate::download;
+use crate::refusal::{Code, Refused};
 use crate::service::Services;
 use crate::survey::{Question, SilentNode, ask, ask_all};
+use quorate_etcd::rpc::Rpc;
 
 /// The path of the list of backups.
 pub const PATH: &str = "/v1/backups";
@@ -34,8 +33,40 @@ pub const SCHEDULES_PATH: &str = "/v1/backups/schedules";
 const STATUS_MAX: Duration = Duration::from_secs(1);
 const LISTING_MAX: Duration = Duration::from_secs(7);
 
+routes! {
+    |services, name, head, body|
+
+    /// List the scheduled backups at the destination of a node, newest first.
+    listBackups: GET "/v1/backups" -> BackupList {
+        needs: Needs::SeeAllNodes,
+        run: list(services, head),
+        parameters: &[
+            query("node", "By default the first node that has a schedule.").at_least(1),
+            LIMIT,
+            query("before", "The last name of the page before."),
+        ],
+    }
+
+    /// Show the schedule of each node's backups, and how its last attempt ended.
+    ///
+    /// Answer: the schedules. Times are in milliseconds since 1970, and counts begin when the node starts.
+    listBackupSchedules: GET "/v1/backups/schedules" -> ScheduleList {
+        needs: Needs::SeeAllNodes,
+        run: list_schedules(services),
+    }
+
+    /// Save all keyspaces, users and roles as a file.
+    ///
+    /// Needs the role `root`. The answer begins when the node has assembled the file.
+    saveSnapshot: POST "/v1/snapshot" -> Raw {
+        needs: Needs::AsFor(Rpc::Snapshot),
+        run: snapshot(services, head),
+        parameters: &[query("without", "Keyspaces whose keys are left out, with commas between.")],
+    }
+}
+
 /// The schedules of all nodes.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ScheduleList {
     /// One for each node that has one.
     pub schedules: Vec<ScheduleRow>,
@@ -44,7 +75,7 @@ pub struct ScheduleList {
 }
 
 /// The schedule of one node.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ScheduleRow {
     /// The number of the node.
     pub node: u32,
@@ -54,7 +85,7 @@ pub struct ScheduleRow {
 }
 
 /// A page of the backups at one destination.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct BackupList {
     /// The node whose destination it is; `None` if no node has a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -102,22 +133,25 @@ impl Question for OwnBackups {
     }
 }
 
+async fn list_schedules(services: &Services) -> Served<ScheduleList> {
+    Ok(Reply::of(&schedules(services).await))
+}
+
 /// Asks all nodes for their schedules.
-pub(super) async fn schedules(services: &Services) -> ScheduleList {
+async fn schedules(services: &Services) -> ScheduleList {
     let answers = ask_all(services, OwnSchedule {}, STATUS_MAX).await;
     let rows = answers.answered.into_iter().filter_map(|(node, status)| Some(ScheduleRow { node, status: status? }));
     ScheduleList { schedules: rows.collect(), unanswered: answers.unanswered }
 }
 
-/// Answers with a page of backups, as JSON.
-pub(super) async fn list(services: &Services, head: &Parts) -> Result<String, Refused> {
-    let query = Query::of(head, &["node", "limit", "before"])?;
+async fn list(services: &Services, head: &Head) -> Served<BackupList> {
+    let query = Query::of(head)?;
     let limit = page::limit(&query)? as usize;
     let node = match query.number("node", 1..=u32::MAX.into())? {
         Some(node) => Some(node as u32),
         None => first_with_schedule(services).await?,
     };
-    let Some(node) = node else { return Ok(to_json(&BackupList::default())) };
+    let Some(node) = node else { return Ok(Reply::of(&BackupList::default())) };
     let question = OwnBackups { before: query.get("before").map(|name| text(name)), limit: limit + 1 };
     let listed = ask(services, NodeId(node), question, LISTING_MAX).await;
     let mut list = listed.map_err(|why| Refused::unavailable(format!("node {node} cannot list its backups: {why}")))?;
@@ -127,7 +161,7 @@ pub(super) async fn list(services: &Services, head: &Parts) -> Result<String, Re
         let next = page::next(PATH, &query, "before", list.backups[limit - 1].name.as_bytes());
         list.next = Some(if query.get("node").is_some() { next } else { format!("{next}&node={node}") });
     }
-    Ok(to_json(&list))
+    Ok(Reply::of(&list))
 }
 
 /// A silent node may be the one that has the schedule, so an empty list would be a guess.
@@ -142,13 +176,13 @@ async fn first_with_schedule(services: &Services) -> Result<Option<u32>, Refused
 }
 
 /// Takes a snapshot, and answers with the file.
-pub(super) async fn snapshot(services: &Services, head: &Parts) -> Result<Response<Body>, Refused> {
-    let query = Query::of(head, &["without"])?;
+async fn snapshot(services: &Services, head: &Head) -> Served<Raw> {
+    let query = Query::of(head)?;
     let without = query.get("without").map(|names| text(names)).unwrap_or_default();
     let without = Vec::from_iter(without.split_terminator(',').map(str::to_owned));
     let mut file = services.frontend().snapshots.take(&without).await.map_err(|error| match error {
         SnapshotError::Cluster(error) => error.into(),
-        SnapshotError::Disk(_) => Refused(StatusCode::INSUFFICIENT_STORAGE, error.to_string()),
+        SnapshotError::Disk(_) => Refused(Code::NoSpace, error.to_string()),
         error => Refused::conflict(error.to_string()),
     })?;
     let (name, bytes) = (format!("snapshot-r{}.db", file.revision.0), file.remaining_bytes);
@@ -161,5 +195,5 @@ pub(super) async fn snapshot(services: &Services, head: &Parts) -> Result<Respon
     });
     let mut response = download::response("application/octet-stream", &name, pieces);
     response.headers_mut().insert(header::CONTENT_LENGTH, bytes.into());
-    Ok(response)
+    Ok(response.into())
 }

@@ -1,300 +1,99 @@
-//! `GET /v1/chains`: the members of each chain as the node that answers knows them, and that node's own place in it.
+//! `/v1/chains`: the members of chains, and how many there should be.
 
-use futures_util::future::join_all;
-use quorate_control::swami::{Harm, Picture, Wanted};
-use quorate_model::Feature;
-use quorate_model::NodeId;
-use quorate_protocols::chain::Place;
+use quorate_control::swami::Command;
+use quorate_frontend::Frontend;
+use quorate_model::{Feature, NodeId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use std::collections::BTreeMap;
-
-use super::error::Refused;
-use crate::pages::to_json;
-use quorate_frontend::Frontend;
-use quorate_node::keyspace::{Cluster, Own};
-use quorate_node::mounts::Mount;
+use super::admin::{Decided, execute, reach_level};
+use super::content::{Reply, Served};
+use super::parameter::{Parameter, in_path};
+use super::permission::Needs;
+use super::request::number;
+use super::route::routes;
+use crate::known::chains::{ChainList, known};
+use quorate_control::auth::Resource;
 
 /// The path of the list.
 pub const PATH: &str = "/v1/chains";
 
-/// The cluster, as one node knows it.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ChainList {
-    /// The node that answered.
-    pub asked: u32,
-    /// How many changes of the cluster that node knows.
-    pub revision: u64,
-    /// The members of the `_system` log, which decides on the members of all chains.
-    pub system: Vec<u32>,
-    /// Whether the node that answered is one of them, and cannot vote because it has lost its data. Earlier releases do not say.
-    #[serde(default)]
-    pub has_lost_vote: bool,
-    /// All nodes that are registered.
-    pub nodes: Vec<RegisteredRow>,
-    /// All chains.
-    pub chains: Vec<ChainRow>,
-    /// The voters of the default keyspace, if it is of the kind `consensus`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub voters: Option<VotersRow>,
-    /// The nodes and links that are in trouble.
-    #[serde(flatten)]
-    pub picture: PictureRows,
-}
+const CHAIN: Parameter = in_path("keyspace", "The number of the keyspace; 0 is the default one.").number().example("0");
 
-/// The nodes and links that are in trouble, as the node that decides on members sees them. Earlier releases do not say.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct PictureRows {
-    /// The nodes that writes do without, as far as they can.
-    pub unfit: Vec<UnfitRow>,
-    /// The pairs of nodes whose messages go through a third one.
-    pub detours: Vec<[u32; 2]>,
-}
+routes! {
+    |services, name, head, body|
 
-/// A node that is in trouble, or on probation.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct UnfitRow {
-    /// Its number.
-    pub node: u32,
-    /// The [name](quorate_control::swami::Trouble::name) of its worst trouble.
-    pub trouble: String,
-    /// Whether something is broken, or was lately.
-    pub is_fault: bool,
-    /// Whether no write gets past the node.
-    pub halts: bool,
-    /// What is the matter and what to do, for people.
-    pub message: String,
-}
-
-impl PictureRows {
-    fn of(picture: &Picture) -> Self {
-        let unfit = picture.by_node().into_iter().map(|(NodeId(node), unfit)| UnfitRow {
-            node,
-            trouble: unfit.trouble.name().to_owned(),
-            is_fault: unfit.is_fault(),
-            halts: unfit.harm() == Harm::Halt,
-            message: format!("Node {node} {unfit}. {}", unfit.advice()),
-        });
-        Self { unfit: unfit.collect(), detours: picture.detours.iter().map(|(one, other)| [one.0, other.0]).collect() }
+    /// Show the members of all chains.
+    ///
+    /// Answer: what the node that is asked knows, and how it stands itself.
+    listChains: GET "/v1/chains" -> ChainList {
+        needs: Needs::List(Resource::Node),
+        run: list(services.frontend()),
     }
 
-    /// Whether no write gets past `node`.
-    pub(super) fn halts(&self, node: u32) -> bool {
-        self.unfit.iter().any(|unfit| unfit.node == node && unfit.halts)
+    /// Let a chain have more or fewer members.
+    resizeChain: POST "/v1/chains/{keyspace}/length" (Length) -> Decided {
+        needs: Needs::ChangeChain,
+        run: resize(services.frontend(), number(name)?, body.json().await?),
+        parameters: &[CHAIN],
+        example: r#"{"length": 3}"#,
+    }
+
+    /// Set on how many disks a write to a chain must be.
+    setChainCopies: POST "/v1/chains/{keyspace}/copies" (Copies) -> Decided {
+        needs: Needs::ChangeChain,
+        run: set_copies(services.frontend(), number(name)?, body.json().await?),
+        parameters: &[CHAIN],
+        example: r#"{"least": null}"#,
+    }
+
+    /// Let a member be the head of its chain.
+    leadChain: POST "/v1/chains/{keyspace}/head" (NewHead) -> Decided {
+        needs: Needs::ChangeChain,
+        run: lead(services.frontend(), number(name)?, body.json().await?),
+        parameters: &[CHAIN],
+        example: r#"{"node": 2}"#,
     }
 }
 
-/// The voters of a default keyspace of the kind `consensus`.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct VotersRow {
-    /// Their numbers.
-    pub nodes: Vec<u32>,
-    /// The voter that has last reported that it leads.
-    pub leader: Option<u32>,
+/// How many members a chain should have.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Length {
+    /// How many.
+    pub length: u32,
 }
 
-/// A registered node.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct RegisteredRow {
-    /// Its number.
-    pub node: u32,
-    /// Its address for other nodes.
-    pub peer: String,
-    /// Its address for clients.
-    pub client: String,
-    /// What it is registered for: `in service`, `draining` or `leaving`.
-    pub wanted: String,
-    /// The revision of the cluster at which it was added. Earlier releases do not say.
-    pub added: Option<u64>,
+/// On how many disks a write to a chain must be.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Copies {
+    /// How many at least; `None` for the default.
+    #[serde(deserialize_with = "Option::deserialize")]
+    pub least: Option<u32>,
 }
 
-/// A chain.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ChainRow {
-    /// The number of its keyspace.
-    pub keyspace: u32,
-    /// How many members it should have.
-    pub wanted: u32,
-    /// How many members it keeps at least: writes wait rather than go to fewer disks. 0 from earlier releases, which keep one.
-    #[serde(default)]
-    pub least_copies: u32,
-    /// Whether writes wait because a member has lost its data, and too few are left.
-    #[serde(default)]
-    pub held: bool,
-    /// How many joins and leaves led to its present members.
-    pub prefix_len: u64,
-    /// Its members, head first.
-    pub members: Vec<MemberRow>,
-    /// The node that is receiving a copy of the data before it joins.
-    pub joiner: Option<u32>,
-    /// Whether the joiner has a whole copy, and follows from afar.
-    #[serde(default)]
-    pub is_followed: bool,
-    /// The node whose swami decides on its members, as far as is known.
-    pub swami: Option<u32>,
-    /// The place of the node that answered in this chain.
-    pub own: OwnRow,
-}
-
-/// A member of a chain.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct MemberRow {
+/// Which member should be the head of a chain.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewHead {
     /// Its number.
     pub node: u32,
 }
 
-/// The place in a chain of the node that answered.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct OwnRow {
-    /// The length of the configuration prefix that the node acts on.
-    pub acts_on: u64,
-    /// Its place: `member`, `joiner` or `none`.
-    pub standing: String,
-    /// Whether it knows its place and its neighbours, and may read: under a lease, or by asking them.
-    pub serving: bool,
-    /// The time that is left of its lease, in milliseconds.
-    pub lease_ms: u64,
-    /// The last index of its log.
-    pub last: u64,
-    /// The last index that it knows to be committed.
-    pub committed: u64,
-    /// The round trip to the node that decides on the members, in milliseconds.
-    #[serde(default)]
-    pub round_trip_ms: u64,
-    /// How long a sync of its disk takes at present, in milliseconds.
-    #[serde(default)]
-    pub sync_ms: u64,
-    /// What keeps it from its place, if anything does.
-    pub trouble: Option<String>,
+async fn list(frontend: &Frontend) -> Served<ChainList> {
+    Ok(Reply::of(&known(frontend).await?))
 }
 
-/// Answers with the list, as JSON.
-pub(super) async fn list(frontend: &Frontend) -> Result<String, Refused> {
-    Ok(to_json(&known(frontend).await?))
+async fn resize(frontend: &Frontend, chain: u32, Length { length }: Length) -> Served<Decided> {
+    execute(frontend, Command::SetLength { chain, len: length }).await
 }
 
-/// What this node knows.
-pub(super) async fn known(frontend: &Frontend) -> Result<ChainList, Refused> {
-    let cluster = frontend.topology.decided().await?;
-    let mounts = frontend.mounts.all();
-    let owns = join_all(mounts.iter().map(own_in)).await.into_iter().flatten().collect();
-    Ok(ChainList::of(frontend.cluster.me(), &cluster, &owns))
+async fn set_copies(frontend: &Frontend, chain: u32, Copies { least }: Copies) -> Served<Decided> {
+    reach_level(frontend, Feature::LeastCopies.level(), "a chain has least copies").await?;
+    execute(frontend, Command::SetLeastCopies { chain, copies: least }).await
 }
 
-async fn own_in(mount: &Mount) -> Option<(u32, Own)> {
-    let own = mount.keyspace()?.own().await.ok()?;
-    Some((mount.number, *own))
-}
-
-impl ChainRow {
-    /// Its members and its joiner, each with the name of its place.
-    pub(super) fn places(&self) -> impl Iterator<Item = (u32, &'static str)> {
-        let place = |at: usize| match (at, self.members.len()) {
-            (_, 1) => "alone",
-            (0, _) => "head",
-            (at, count) if at + 1 == count => "tail",
-            _ => "middle",
-        };
-        let members = self.members.iter().enumerate().map(move |(at, member)| (member.node, place(at)));
-        members.chain(self.joiner.map(|node| (node, "joiner")))
-    }
-}
-
-impl OwnRow {
-    /// The row of a node on which the keyspace's loop does not run.
-    pub(super) fn absent() -> Self {
-        Self { standing: "none".to_owned(), ..Self::default() }
-    }
-}
-
-impl ChainList {
-    /// The place of each registered node in the default keyspace, by the node's number.
-    #[must_use]
-    pub fn places(&self) -> BTreeMap<u32, &'static str> {
-        let spares = self.nodes.iter().map(|registered| (registered.node, "spare"));
-        let mut places: BTreeMap<_, _> = spares.collect();
-        match &self.voters {
-            Some(VotersRow { nodes, leader }) => {
-                places.extend(
-                    nodes.iter().map(|node| (*node, if *leader == Some(*node) { "leader" } else { "follower" })),
-                );
-            }
-            None => {
-                let chain = self.chains.first();
-                places.extend(chain.into_iter().flat_map(ChainRow::places));
-                let follower = chain.filter(|chain| chain.is_followed).and_then(|chain| chain.joiner);
-                places.extend(follower.map(|node| (node, "follower")));
-            }
-        }
-        places
-    }
-
-    /// What the node `asked` knows. `owns` has its place in each chain except that of the default keyspace.
-    #[must_use]
-    pub fn of(asked: NodeId, cluster: &Cluster, owns: &BTreeMap<u32, Own>) -> Self {
-        let nodes = cluster.state.nodes.iter().map(|(node, registered)| RegisteredRow {
-            node: node.0,
-            peer: registered.addresses.peer.clone(),
-            client: registered.addresses.client.clone(),
-            wanted: wanted(registered.wanted).to_owned(),
-            added: Some(registered.added),
-        });
-        let chains = cluster.state.chains.iter().map(|(keyspace, chain)| ChainRow {
-            keyspace: *keyspace,
-            wanted: chain.wanted_len,
-            least_copies: cluster.state.least_copies(*keyspace),
-            held: chain.configuration.is_held(),
-            prefix_len: chain.configuration.prefix_len(),
-            members: chain.configuration.members().iter().map(|node| MemberRow { node: node.0 }).collect(),
-            joiner: chain.configuration.joiner().map(|node| node.0),
-            is_followed: cluster.state.follower(*keyspace).is_some(),
-            swami: cluster.swami.map(|node| node.0),
-            own: own(if *keyspace == 0 { cluster.own.as_ref() } else { owns.get(keyspace) }, cluster.state.level),
-        });
-        Self {
-            asked: asked.0,
-            revision: cluster.state.revision,
-            system: cluster.system.iter().map(|node| node.0).collect(),
-            has_lost_vote: cluster.has_lost_vote,
-            nodes: nodes.collect(),
-            chains: chains.collect(),
-            voters: cluster.state.voters.as_ref().map(|voters| VotersRow {
-                nodes: voters.nodes.iter().map(|node| node.0).collect(),
-                leader: voters.leader.map(|node| node.0),
-            }),
-            picture: PictureRows::of(&cluster.state.picture),
-        }
-    }
-}
-
-/// What a node is registered for.
-pub(super) fn wanted(wanted: Wanted) -> &'static str {
-    match wanted {
-        Wanted::InService => "in service",
-        Wanted::Draining => "draining",
-        Wanted::Leaving => "leaving",
-    }
-}
-
-fn own(own: Option<&Own>, level: u32) -> OwnRow {
-    let Some(Own { status, read_lease_left, acts_on }) = own else { return OwnRow::absent() };
-    let standing = match status.place {
-        Place::Member => "member",
-        Place::Joiner => "joiner",
-        Place::None => "none",
-    };
-    let is_linked = status.joined && status.linked && status.fault.is_none();
-    let may_read = Feature::LeastCopies.is_on(level) || read_lease_left.is_none_or(|left| !left.is_zero());
-    OwnRow {
-        acts_on: acts_on.prefix_len(),
-        standing: standing.to_owned(),
-        serving: is_linked && may_read && status.place == Place::Member,
-        lease_ms: read_lease_left.map_or(0, |left| left.as_millis() as u64),
-        last: status.last,
-        committed: status.committed,
-        round_trip_ms: status.round_trip.as_millis() as u64,
-        sync_ms: status.sync.as_millis() as u64,
-        trouble: status.fault.map(|trouble| trouble.to_string()),
-    }
+async fn lead(frontend: &Frontend, chain: u32, NewHead { node }: NewHead) -> Served<Decided> {
+    execute(frontend, Command::Lead { chain, node: NodeId(node) }).await
 }

@@ -1,43 +1,75 @@
 //! The branches of two-phase commit that need a person.
-//!
-//! | request | what it does |
-//! |---------|--------------|
-//! | `GET /v1/commits` | lists them |
-//! | `GET /v1/commits/ID` | shows one, with the decision and the other listed branches of its run |
-//! | `POST /v1/commits/ID/resolve` `{"as": "commit"}` | decides its run, or calls it repaired |
 
 use quorate_frontend::Frontend;
 use quorate_frontend::two_phase_commit::{Outcome, Report, Resolution, Unresolved};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::error::Refused;
+use super::content::{Reply, Served};
+use super::parameter::{Parameter, in_path};
+use super::permission::Needs;
 use super::request::{decoded, text};
-use crate::pages::to_json;
+use super::route::routes;
+use crate::refusal::Refused;
 
 /// The path of the list.
 pub const PATH: &str = "/v1/commits";
 
+const BRANCH: Parameter = in_path("branch", "Its id, as `GET /v1/commits` shows it.");
+
+routes! {
+    |services, name, head, body|
+
+    /// List the branches of two-phase commit that need a person.
+    listBranchesInDoubt: GET "/v1/commits" -> BranchList {
+        needs: Needs::Root("see branches in doubt"),
+        run: list(services.frontend()),
+    }
+
+    /// Show a branch that needs a person.
+    ///
+    /// Answer: the branch, and what is known about its transaction.
+    showBranchInDoubt: GET "/v1/commits/{branch}" -> ShownBranch {
+        needs: Needs::Root("see branches in doubt"),
+        run: show(services.frontend(), name),
+        parameters: &[BRANCH],
+    }
+
+    /// Decide a transaction whose decision is lost, or take a repaired branch off the list.
+    ///
+    /// A decision holds for all branches of the transaction. One that contradicts an earlier decision is refused with 409.
+    ///
+    /// Answer: it is recorded. A prepared branch ends within seconds, and then leaves the list.
+    resolveBranchInDoubt: POST "/v1/commits/{branch}/resolve" (Resolve) -> ResolvedBranch {
+        needs: Needs::Root("resolve a branch in doubt"),
+        run: resolve(services.frontend(), name, body.json().await?),
+        parameters: &[BRANCH],
+        example: r#"{"as": "commit"}"#,
+    }
+}
+
 /// All branches that need a person.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct BranchList {
     /// The branches, in the order of their ids.
     pub branches: Vec<Report>,
 }
 
 /// One branch, and what is known about its run.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ShownBranch {
     /// The branch.
     pub branch: Report,
     /// `commit` or `abort`, if the cluster has a decision.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("enum" = ["commit", "abort"]))]
     pub decision: Option<String>,
     /// The other listed branches of its run.
     pub others: Vec<Report>,
 }
 
 /// What a person says about a branch.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Resolve {
     /// The resolution.
@@ -48,8 +80,14 @@ pub struct Resolve {
     pub operations: Option<Vec<u32>>,
 }
 
-/// See [`Resolution`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Serialize, JsonSchema)]
+struct ResolvedBranch {
+    id: String,
+    r#as: Resolved,
+}
+
+/// What becomes of a branch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Resolved {
     /// The run commits.
@@ -60,19 +98,19 @@ pub enum Resolved {
     Repaired,
 }
 
-pub(super) async fn list(frontend: &Frontend) -> Result<String, Refused> {
+async fn list(frontend: &Frontend) -> Served<BranchList> {
     let list = BranchList { branches: frontend.transactions.branches_in_doubt("").await? };
-    Ok(to_json(&list))
+    Ok(Reply::of(&list))
 }
 
-pub(super) async fn show(frontend: &Frontend, id: &str) -> Result<String, Refused> {
+async fn show(frontend: &Frontend, id: &str) -> Served<ShownBranch> {
     let (branch, others) = find(frontend, id).await?;
     let decision = frontend.transactions.decisions().await?.known(&branch.run.clone().into()).await?;
     let decision = decision.map(|it| if it.outcome() == Outcome::Commit { "commit" } else { "abort" }.to_owned());
-    Ok(to_json(&ShownBranch { branch, decision, others }))
+    Ok(Reply::of(&ShownBranch { branch, decision, others }))
 }
 
-pub(super) async fn resolve(frontend: &Frontend, id: &str, request: Resolve) -> Result<String, Refused> {
+async fn resolve(frontend: &Frontend, id: &str, request: Resolve) -> Served<ResolvedBranch> {
     let resolution = match (request.resolved, request.operations) {
         (Resolved::Commit, operations) => Resolution::Commit(operations),
         (Resolved::Abort, None) => Resolution::Abort,
@@ -81,7 +119,7 @@ pub(super) async fn resolve(frontend: &Frontend, id: &str, request: Resolve) -> 
     };
     let (branch, _) = find(frontend, id).await?;
     match frontend.transactions.resolve_by_hand(&branch, resolution).await {
-        Ok(()) => Ok(serde_json::json!({ "id": branch.id, "as": request.resolved }).to_string()),
+        Ok(()) => Ok(Reply::of(&ResolvedBranch { id: branch.id, r#as: request.resolved })),
         Err(Unresolved::Unfit(why)) => Err(Refused::conflict(why)),
         Err(Unresolved::Store(error)) => Err(error.into()),
     }

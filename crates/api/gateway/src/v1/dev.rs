@@ -18,10 +18,10 @@ use quorate_control::auth::Resource;
 use quorate_frontend::auth::{Action, Identity};
 use tonic::body::Body;
 
-use super::error::Refused;
 use super::permission::sender;
 use super::request::read_body;
 use crate::pages::{JSON, response};
+use crate::refusal::{Code, Refused};
 use crate::service::Services;
 
 /// What all paths begin with.
@@ -63,7 +63,11 @@ pub(super) async fn respond(
     let body = read_body(body, REQUEST_BYTES_MAX).await?;
     let path = head.uri.path_and_query().and_then(|path| path.as_str().strip_prefix(PREFIX));
     let (status, answer) = controls.answer(method, path.unwrap_or_default(), body).await;
-    Ok(response(status, JSON, answer))
+    if status.is_success() {
+        return Ok(response(status, JSON, answer));
+    }
+    let refusal: serde_json::Value = serde_json::from_str(&answer).unwrap_or_default();
+    Err(Refused(Code::of(status), refusal["error"].as_str().unwrap_or(&answer).to_owned()))
 }
 
 async fn check(services: &Services, method: &Method) -> Result<(), Refused> {

@@ -3,12 +3,12 @@
 //! The header is `FENCE@KEY`, as `POST /v1/locks/...` answers. A header cannot contain every character, so the key may be percent-encoded.
 //! If a key contains `%` itself, `50%25/1f` can mean two keys; then it means the one that was created at the revision `FENCE`.
 
-use http::{HeaderMap, StatusCode};
+use http::HeaderMap;
 use percent_encoding::percent_decode;
 use quorate_kv::{Range, Revision, Span};
 
-use super::error::Refused;
 use super::kv::found;
+use crate::refusal::{Code, Refused};
 use crate::service::Services;
 use quorate_node::parse::{self, Fence};
 
@@ -30,13 +30,13 @@ pub(super) async fn fence(services: &Services, headers: &HeaderMap) -> Result<Op
 async fn was_created(services: &Services, fence: &Fence) -> Result<bool, Refused> {
     let look = |revision| Range { revision, keys_only: true, ..Range::of(Span::Key(fence.key.clone())) };
     let there = match found(services, look(fence.created)).await {
-        Err(Refused(StatusCode::GONE, _)) => found(services, look(Revision(0))).await, // that revision is compacted
+        Err(Refused(Code::Compacted, _)) => found(services, look(Revision(0))).await, // that revision is compacted
         there => there,
     };
     match there {
         Ok((_, found)) => Ok(found.kvs.iter().any(|kv| kv.create_revision == fence.created)),
         // The revision or its history does not exist here, so the write will be refused.
-        Err(Refused(status, _)) if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS => Ok(false),
+        Err(Refused(code, _)) if code.is_lasting() => Ok(false),
         Err(refused) => Err(refused),
     }
 }

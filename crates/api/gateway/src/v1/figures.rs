@@ -6,18 +6,45 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use http::request::Parts;
 use quorate_frontend::offload_message;
 use quorate_node::figures::{INTERVAL, Sample, Samples};
 use quorate_runtime::clock;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::error::Refused;
+use super::content::{Reply, Served};
+use super::parameter::{MAX_AGE, Parameter, query};
+use super::permission::Needs;
+use super::request::Head;
 use super::request::Query;
+use super::route::routes;
 use super::status::{AGE_MAX, ANSWER_WITHIN, beyond_first_nodes, first_nodes};
-use crate::pages::to_json;
 use crate::service::Services;
 use crate::survey::{Question, SilentNode, ask_all};
+use quorate_control::auth::Resource;
+use std::future::ready;
+
+const CURSOR: Parameter = query("after", "The `cursor` of an earlier answer, of any node: only later samples.");
+
+routes! {
+    |services, name, head, body|
+
+    /// Show the rates, latencies, CPU and memory of all nodes in the last five minutes.
+    listFigures: GET "/v1/figures" -> FigureList {
+        needs: Needs::List(Resource::Node),
+        run: list(services, head),
+        parameters: &[CURSOR, MAX_AGE],
+    }
+
+    /// Show the same of the node that is asked.
+    ///
+    /// Any user may.
+    listOwnFigures: GET "/v1/figures/own" -> FigureList {
+        needs: Needs::Status,
+        run: ready(own(services, head)),
+        parameters: &[CURSOR],
+    }
+}
 
 /// For each node, the time of the newest sample that somebody has. Sent to the nodes, it asks for the later ones.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -32,25 +59,30 @@ struct Fetched {
     unanswered: Vec<SilentNode>,
 }
 
-#[derive(Serialize)]
-struct FigureList<'a> {
+#[derive(Serialize, JsonSchema)]
+struct FigureList {
+    /// The node that was asked.
     asked: u32,
+    /// Its wall clock, since 1970.
     now_ms: u64,
+    /// The time that one sample covers.
     interval_ms: u64,
     nodes: Vec<NodeFigures>,
-    unanswered: &'a [SilentNode],
+    /// The nodes that did not answer, and why.
+    unanswered: Vec<SilentNode>,
+    /// What to give as `after` for the next samples.
     cursor: String,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct NodeFigures {
     node: u32,
+    /// Oldest first.
     samples: Vec<Sample>,
 }
 
-/// Answers with the figures of all nodes, as JSON.
-pub(super) async fn list(services: &Services, head: &Parts) -> Result<String, Refused> {
-    let query = Query::of(head, &["after", "max_age"])?;
+async fn list(services: &Services, head: &Head) -> Served<FigureList> {
+    let query = Query::of(head)?;
     let after = query.parsed("after", SamplesAfter::parse)?.unwrap_or_default();
     let age_max = query.max_age()?.unwrap_or(AGE_MAX);
     let fetched = services.cached(age_max, |last| Box::pin(fetch(services, last))).await;
@@ -62,20 +94,19 @@ pub(super) async fn list(services: &Services, head: &Parts) -> Result<String, Re
     .await?)
 }
 
-/// Answers with the figures of this node, as JSON.
-pub(super) fn own(services: &Services, head: &Parts) -> Result<String, Refused> {
-    let after = Query::of(head, &["after"])?.parsed("after", SamplesAfter::parse)?.unwrap_or_default();
+fn own(services: &Services, head: &Head) -> Served<FigureList> {
+    let after = Query::of(head)?.parsed("after", SamplesAfter::parse)?.unwrap_or_default();
     let node = services.frontend().cluster.me().0;
     Ok(as_json(node, vec![NodeFigures { node, samples: after.own_samples(services) }], &[], &after))
 }
 
-fn as_json(asked: u32, nodes: Vec<NodeFigures>, unanswered: &[SilentNode], after: &SamplesAfter) -> String {
+fn as_json(asked: u32, nodes: Vec<NodeFigures>, unanswered: &[SilentNode], after: &SamplesAfter) -> Reply<FigureList> {
     let place = |NodeFigures { node, samples }: &NodeFigures| {
         format!("{node}-{}", samples.last().map_or(after.of(*node), |newest| newest.time_ms))
     };
     let cursor = Vec::from_iter(nodes.iter().map(place)).join(".");
     let (now_ms, interval_ms) = (clock::wall_ms(), INTERVAL.as_millis() as u64);
-    to_json(&FigureList { asked, now_ms, interval_ms, nodes, unanswered, cursor })
+    Reply::of(&FigureList { asked, now_ms, interval_ms, nodes, unanswered: unanswered.to_vec(), cursor })
 }
 
 async fn fetch(services: &Services, last: Option<Arc<Fetched>>) -> Fetched {

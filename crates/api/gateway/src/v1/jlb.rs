@@ -1,20 +1,11 @@
 //! `/v1/jlb`: the fleet of JLB.
 //!
-//! | request | what it does |
-//! |---------|--------------|
-//! | `GET /v1/jlb` | asks all machines, and answers with their roles, load and drops |
-//! | `GET /v1/jlb/flows/198.51.100.7:51234` | asks all machines where the flows of this client are |
-//! | `POST /v1/jlb/machines/10.0.0.5/drain`, `…/undrain` | keeps new flows from a host, or ends that |
-//! | `POST /v1/jlb/machines/10.0.0.5/settings?weight=50`, `DELETE …/settings` | overrules the flags of a host, or ends that |
-//! | `DELETE /v1/jlb/machines/10.0.0.5` | removes a machine |
-//!
 //! The fleet is an ordinary key, so the frontend checks each read and write of it. [`inquiry`] says what a node sends to the addresses in
 //! that key, and what it takes from them.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
 use bytes::Bytes;
-use http::request::Parts;
 use quorate_events::{Kind, Notice};
 use quorate_fleet_catalog::NO_FLEET;
 use quorate_fleet_catalog::change::{self, Change, Changed, Rejected};
@@ -28,10 +19,14 @@ use quorate_timing::duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
-use super::error::Refused;
+use super::content::{Reply, Served};
 use super::kv::{found, txn_of};
+use super::parameter::{Parameter, in_path, query};
+use super::permission::Needs;
+use super::request::Head;
 use super::request::{Query, decoded, text};
-use crate::pages::to_json;
+use super::route::routes;
+use crate::refusal::Refused;
 use crate::service::Services;
 
 const KEY: Bytes = Bytes::from_static(FLEET_KEY.as_bytes());
@@ -42,22 +37,100 @@ const ATTEMPTS_MAX: usize = 32;
 
 static INQUIRIES: Semaphore = Semaphore::const_new(INQUIRIES_MAX);
 
+const ADDRESS: Parameter = in_path("address", "The machine's IPv4 address.");
+
+routes! {
+    |services, name, head, body|
+
+    /// Show the machines of JLB, with their load and their drops.
+    ///
+    /// The node asks each machine on its TCP port 6080, and waits up to 2 s for one that is silent. Needs the permission to read the key
+    /// `quorate/jlb/fleet`.
+    ///
+    /// Answer: the whole fleet, which has at most 1,000 machines.
+    showFleet: GET "/v1/jlb" -> Status {
+        needs: Needs::Login,
+        run: status(services, head),
+    }
+
+    /// Show the way of a client's flows.
+    ///
+    /// The node asks each machine. A flow is forgotten a few seconds after its end. Needs the permission to read the key `quorate/jlb/fleet`.
+    showFlow: GET "/v1/jlb/flows/{client}" -> Way {
+        needs: Needs::Login,
+        run: flow(services, name, head),
+        parameters: &[in_path("client", "An IP address and a port, like `198.51.100.7:51234`, percent-encoded.")],
+    }
+
+    /// Remove a machine from the fleet.
+    ///
+    /// A machine that runs joins again, and a host is then not drained. Needs the permissions to read and to write the key `quorate/jlb/fleet`.
+    removeMachine: DELETE "/v1/jlb/machines/{address}" -> Changed {
+        needs: Needs::Login,
+        run: change(services, Change::Remove, name, head),
+        parameters: &[ADDRESS],
+    }
+
+    /// Give a host no new flows.
+    ///
+    /// Its flows go on, and it stays drained when it restarts. A machine that is no host is answered with 409. Needs the permissions to read
+    /// and to write the key `quorate/jlb/fleet`.
+    drainHost: POST "/v1/jlb/machines/{address}/drain" -> Changed {
+        needs: Needs::Login,
+        run: drain(services, name, head),
+        parameters: &[ADDRESS, query("deadline", "After this time, like `10m`, the host ends the flows that it still has.")],
+    }
+
+    /// Change the weight, the limit or the services of a host.
+    ///
+    /// What is given overrules its flags, also after a restart. A machine that is no host is answered with 409. Needs the permissions to read
+    /// and to write the key `quorate/jlb/fleet`.
+    setHost: POST "/v1/jlb/machines/{address}/settings" -> Changed {
+        needs: Needs::Login,
+        run: set(services, name, head),
+        parameters: &[
+            ADDRESS,
+            query("weight", "From 1 to 10,000; a usual host has 100.").number().example("50"),
+            query("limit", "A number of flows, or `none`."),
+            query("serve", "All its services, with commas between them."),
+        ],
+    }
+
+    /// Let a host go by its flags again.
+    ///
+    /// Forgets what was set. Needs the permissions to read and to write the key `quorate/jlb/fleet`.
+    resetHost: DELETE "/v1/jlb/machines/{address}/settings" -> Changed {
+        needs: Needs::Login,
+        run: change(services, Change::Reset, name, head),
+        parameters: &[ADDRESS],
+    }
+
+    /// Give a drained host new flows again.
+    ///
+    /// Needs the permissions to read and to write the key `quorate/jlb/fleet`.
+    undrainHost: POST "/v1/jlb/machines/{address}/undrain" -> Changed {
+        needs: Needs::Login,
+        run: change(services, Change::Undrain, name, head),
+        parameters: &[ADDRESS],
+    }
+}
+
 /// Answers with all machines and their reports.
-pub(super) async fn status(services: &Services, head: &Parts) -> Result<String, Refused> {
-    Query::of(head, &[])?;
-    let Some((_, fleet)) = read(services).await? else { return Ok(to_json(&Status::default())) };
+async fn status(services: &Services, head: &Head) -> Served<Status> {
+    Query::of(head)?;
+    let Some((_, fleet)) = read(services).await? else { return Ok(Reply::of(&Status::default())) };
     let (answers, _turn) = ask(&fleet, None).await?;
-    Ok(offload_message(move || to_json(&Status::of(&fleet, answers))).await?)
+    Ok(offload_message(move || Reply::of(&Status::of(&fleet, answers))).await?)
 }
 
 /// Answers with the way of a client's flows.
-pub(super) async fn flow(services: &Services, client: &str, head: &Parts) -> Result<String, Refused> {
-    Query::of(head, &[])?;
+async fn flow(services: &Services, client: &str, head: &Head) -> Served<Way> {
+    Query::of(head)?;
     let client = text(&decoded(client)).parse::<SocketAddr>();
     let client = client.map_err(|_| Refused::bad_request("write an IP address and a port, like 198.51.100.7:51234"))?;
     let (_, fleet) = read(services).await?.ok_or_else(|| Refused::not_found(NO_FLEET))?;
     let (answers, _turn) = ask(&fleet, Some(client)).await?;
-    Ok(offload_message(move || to_json(&Way::of(client, answers))).await?)
+    Ok(offload_message(move || Reply::of(&Way::of(client, answers))).await?)
 }
 
 async fn ask(fleet: &StoredFleet, client: Option<SocketAddr>) -> Result<(Answers, SemaphorePermit<'static>), Refused> {
@@ -68,15 +141,15 @@ async fn ask(fleet: &StoredFleet, client: Option<SocketAddr>) -> Result<(Answers
 }
 
 /// Drains a host, until a deadline if the request has one.
-pub(super) async fn drain(services: &Services, address: &str, head: &Parts) -> Result<String, Refused> {
-    let within_ms = Query::of(head, &["deadline"])?.parsed("deadline", duration::milliseconds)?;
+async fn drain(services: &Services, address: &str, head: &Head) -> Served<Changed> {
+    let within_ms = Query::of(head)?.parsed("deadline", duration::milliseconds)?;
     let deadline_ms = within_ms.map(|within_ms| clock::wall_ms().saturating_add(within_ms));
     write(services, Change::Drain { deadline_ms }, address).await
 }
 
 /// Overrules the flags of a host.
-pub(super) async fn set(services: &Services, address: &str, head: &Parts) -> Result<String, Refused> {
-    let query = Query::of(head, &["weight", "limit", "serve"])?;
+async fn set(services: &Services, address: &str, head: &Head) -> Served<Changed> {
+    let query = Query::of(head)?;
     let settings = HostSettings {
         weight: query.parsed("weight", change::weight)?,
         limit: query.parsed("limit", change::limit)?,
@@ -89,17 +162,12 @@ pub(super) async fn set(services: &Services, address: &str, head: &Parts) -> Res
 }
 
 /// Makes a change that has no parameters.
-pub(super) async fn change(
-    services: &Services,
-    change: Change,
-    address: &str,
-    head: &Parts,
-) -> Result<String, Refused> {
-    Query::of(head, &[])?;
+async fn change(services: &Services, change: Change, address: &str, head: &Head) -> Served<Changed> {
+    Query::of(head)?;
     write(services, change, address).await
 }
 
-async fn write(services: &Services, change: Change, address: &str) -> Result<String, Refused> {
+async fn write(services: &Services, change: Change, address: &str) -> Served<Changed> {
     let address = address.parse::<Ipv4Addr>();
     let address = address.map_err(|_| Refused::bad_request("a machine is named by its IPv4 address, like 10.0.0.5"))?;
     for _ in 0..ATTEMPTS_MAX {
@@ -107,13 +175,13 @@ async fn write(services: &Services, change: Change, address: &str) -> Result<Str
         let planned = change.clone();
         let planning = offload_message(move || plan(&fleet, &planned, address));
         let (revision, value) = planning.await??;
-        let Some(value) = value else { return Ok(to_json(&Changed { revision })) };
+        let Some(value) = value else { return Ok(Reply::of(&Changed { revision })) };
         let is_unchanged = compare_and_set::revision(&KEY, Comparison::Equal, written_at.0.cast_signed());
         let txn =
             Txn { compare: vec![is_unchanged], success: vec![Op::Put(Put::new(KEY, value))], failure: Vec::new() };
         if txn_of(services, &services.call(), txn).await?.done.succeeded {
             notice(&change, address, revision, services.client()).record();
-            return Ok(to_json(&Changed { revision }));
+            return Ok(Reply::of(&Changed { revision }));
         }
     }
     Err(Refused::unavailable("nothing was changed: the machines change the fleet all the time. Try again"))

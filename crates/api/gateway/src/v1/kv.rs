@@ -20,22 +20,25 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http::request::Parts;
 use http::{HeaderValue, Response, StatusCode, header};
 use percent_encoding::percent_encode;
 use quorate_control::swami::Replication;
 use quorate_kv::{Event, EventKind, Found, KeyValue, LeaseId, Range, Revision, Span, Txn};
+use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::timeout;
-use tonic::Code;
 use tonic::body::Body;
 
-use super::error::{Refused, sentence};
+use super::content::{RawOr, Reply, Served};
 use super::page::{self, IN_QUERY, Scope};
+use super::parameter::{AFTER, ETAG, FROM, KEY, KEYSPACE, PREFIX, Parameter, RANGE_END, in_header, query};
+use super::permission::Needs;
 use super::request::{Form, Query, Tags};
+use super::request::{Head, decoded};
+use super::route::routes;
 use super::watch::Watcher;
-use crate::offload::hold_share;
-use crate::pages::{JSON, json_response, response, to_json};
+use crate::pages::{JSON, json_response, response};
+use crate::refusal::{Code, Refused, sentence};
 use crate::service::Services;
 use quorate_etcd::errors;
 use quorate_etcd::rpc::Rpc;
@@ -46,15 +49,75 @@ const WAIT_MAX_S: i64 = 600;
 /// A page ends when it has this many bytes. It has at least one key, however long that is.
 const PAGE_BYTES_MAX: u64 = 1 << 20;
 
+const SERIALIZABLE: Parameter =
+    query("serializable", "Read what the node that answers has. That may be behind other nodes.").flag();
+
+routes! {
+    |services, name, head, body|
+
+    /// List keys.
+    ///
+    /// All keys that begin with a prefix, or those of a range, in order and in pages. `next` leads to the next page, and all pages show the
+    /// keys as they were at one revision, whatever is written meanwhile. To follow what happens from there on, watch after `revision`. Keys of
+    /// a hashed keyspace are as they are when they are read, and their `revision` is 0.
+    listKeys: GET "/v1/kv" -> KeyPage {
+        needs: Needs::Login,
+        run: list(services, head),
+        parameters: &[
+            PREFIX,
+            KEYSPACE,
+            query("limit", "How many keys a page has at most. It has fewer when they are long.").between(1, 1_000).default("100"),
+            AFTER,
+            query("revision", "As they were at this revision; by default now.").at_least(1),
+            FROM,
+            RANGE_END,
+            SERIALIZABLE,
+        ],
+        answer_examples: &[r#"{"revision": 2, "keys": [{"key": "greeting", "value": "hello", "revision": 2, "created": 2, "version": 1}]}"#],
+        statuses: &[(410, "The revision is compacted: begin with the first page again.")],
+    }
+
+    /// Read a key, or wait for it to change.
+    ///
+    /// The body is the value as it is, or JSON if `accept` asks for `application/json`. `etag` is the revision of the key's last change, and of
+    /// JSON another one than of the value as it is; in keyspaces of the kind `quorum` there is none, since two values may have the same
+    /// revision.
+    ///
+    /// With `wait` the answer comes when the key has changed since the revision that `if-none-match` or `after` names, or when that time is
+    /// over. A key that is deleted has changed, too: the answer is 404, and its `revision` is the `after` of the next wait.
+    getKey: GET "/v1/kv/{key}" -> RawOr<KeyRow> {
+        needs: Needs::Login,
+        run: get(services, decoded(name), head),
+        parameters: &[
+            KEY,
+            in_header("if-none-match", "The `etag` that is known, or a list: while the present one is among them the answer is 304, without a value."),
+            query("after", "The same, for whoever cannot set headers, and for a key that was not there.").at_least(0),
+            query("revision", "As it was at this revision; by default now.").at_least(1),
+            SERIALIZABLE,
+            query("wait", "How long to wait for a change, in seconds. Not with `revision` or `serializable`.").between(0, 600),
+        ],
+        answer_examples: &["hello", r#"{"key": "greeting", "value": "hello", "revision": 2, "created": 2, "version": 1}"#],
+        answer_headers: &[
+            ETAG,
+            in_header("x-quorate-created", "The revision that created the key.").number(),
+            in_header("x-quorate-version", "How often it was written since, that time included.").number(),
+            in_header("x-quorate-lease", "The lease that it dies with, if there is one, in hexadecimal."),
+        ],
+        statuses: &[(304, "It is as it was."), (404, "The key is not there.")],
+    }
+}
+
 /// A key and its value, or what is left of them after a deletion. Bytes that are not UTF-8 are base64, in a field whose name says so.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, JsonSchema)]
 pub(super) struct KeyRow {
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
+    /// In place of `key` where that is not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     key_base64: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<String>,
+    /// In place of `value` where that is not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
     /// The length of a value that is left out.
@@ -94,8 +157,10 @@ impl KeyRow {
 }
 
 /// A put or a deletion.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "KeyChange")]
 pub(super) struct Change {
+    #[schemars(extend("enum" = ["put", "delete"]))]
     r#type: &'static str,
     #[serde(flatten)]
     row: KeyRow,
@@ -127,8 +192,8 @@ fn lease(kv: &KeyValue) -> Option<String> {
 }
 
 /// A page of keys.
-#[derive(Serialize)]
-struct Page {
+#[derive(Serialize, JsonSchema)]
+struct KeyPage {
     /// The revision of the whole page; 0 if its keys have no common one, because they are in several shards or in a keyspace of the kind
     /// `quorum`.
     revision: u64,
@@ -138,10 +203,8 @@ struct Page {
     next: Option<String>,
 }
 
-/// Answers with a page of the keys that have a prefix, or of those of a range, as JSON.
-pub(super) async fn list(services: &Services, head: &Parts) -> Result<Response<Body>, Refused> {
-    let names = ["prefix", "keyspace", "from", "range_end", "limit", "after", "revision", "serializable"];
-    let query = Query::of(head, &names)?;
+async fn list(services: &Services, head: &Head) -> Served<KeyPage> {
+    let query = Query::of(head)?;
     let serializable = query.flag("serializable")?;
     let given = page::range(&query)?;
     let (frontend, limit) = (services.frontend(), u64::from(page::limit(&query)?));
@@ -190,8 +253,8 @@ pub(super) async fn list(services: &Services, head: &Parts) -> Result<Response<B
         let keyspace = keyspace.map(|name| format!("&keyspace={name}")).unwrap_or_default();
         format!("/v1/kv?{keys}{keyspace}&limit={limit}&after={after}{revision}{serializable}")
     });
-    let page = Page { revision: now, keys: taken.iter().map(KeyRow::of).collect(), next };
-    Ok(response(StatusCode::OK, JSON, hold_share(to_json(&page), whole.permit)))
+    let page = KeyPage { revision: now, keys: taken.iter().map(KeyRow::of).collect(), next };
+    Ok(Reply::holding(&page, whole.permit))
 }
 
 /// Stands for `If-None-Match: *`: the client does not want a key that exists.
@@ -214,7 +277,7 @@ enum Known {
 impl Known {
     /// The form in a tag (JSON or bytes) counts only without `wait`: such a request may come from a cache that has the value in one form
     /// and wants the other. A client that waits means revisions, in whatever form.
-    fn of(head: &Parts, query: &Query) -> Result<Self, Refused> {
+    fn of(head: &Head, query: &Query) -> Result<Self, Refused> {
         let is_known =
             |form: Option<Form>| form.is_none_or(|known| known == form_of(head) || query.get("wait").is_some());
         Ok(match Tags::of(&head.headers, &header::IF_NONE_MATCH)? {
@@ -250,13 +313,13 @@ impl Known {
 }
 
 /// Answers with a key's value as soon as it is news to the client.
-pub(super) async fn get(services: &Services, key: Bytes, head: &Parts) -> Result<Response<Body>, Refused> {
+async fn get(services: &Services, key: Bytes, head: &Head) -> Served<RawOr<KeyRow>> {
     let is_tagged = is_tagged(services, &key);
     let mut response = news(services, key, head).await?;
     if !is_tagged {
         response.headers_mut().remove(header::ETAG);
     }
-    Ok(response)
+    Ok(response.into())
 }
 
 /// Whether each value of `key` has a revision of its own. Two values of a register (kind `quorum`) may have the same.
@@ -264,8 +327,8 @@ pub(super) fn is_tagged(services: &Services, key: &Bytes) -> bool {
     services.frontend().topology.replication_of(key) != Replication::Quorum
 }
 
-async fn news(services: &Services, key: Bytes, head: &Parts) -> Result<Response<Body>, Refused> {
-    let query = Query::of(head, &["after", "wait", "revision", "serializable"])?;
+async fn news(services: &Services, key: Bytes, head: &Head) -> Result<Response<Body>, Refused> {
+    let query = Query::of(head)?;
     let known = Known::of(head, &query)?;
     let wait = query.number("wait", 0..=WAIT_MAX_S)?;
     let past = query.number("revision", 1..=i64::MAX)?.map(revision);
@@ -330,16 +393,16 @@ async fn changed(services: &Services, key: &Bytes, seen: Revision) -> Result<(),
 }
 
 /// The form that the client asks for.
-fn form_of(head: &Parts) -> Form {
+fn form_of(head: &Head) -> Form {
     let accept = head.headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     if accept.contains(JSON) { Form::Json } else { Form::Raw }
 }
 
-fn value(head: &Parts, kv: &KeyValue) -> Response<Body> {
+fn value(head: &Head, kv: &KeyValue) -> Response<Body> {
     let form = form_of(head);
     let response = match form {
         Form::Json => json_response(StatusCode::OK, &KeyRow::of(kv)),
-        Form::Raw => response(StatusCode::OK, "application/octet-stream", kv.value.clone()),
+        Form::Raw => response(StatusCode::OK, super::content::OCTETS, kv.value.clone()),
     };
     tagged(response, StatusCode::OK, form, kv)
 }
@@ -360,8 +423,7 @@ fn tagged(mut response: Response<Body>, status: StatusCode, form: Form, kv: &Key
 
 fn missing(Revision(now): Revision) -> Response<Body> {
     let why = format!("the key is not there; `?wait=60&after={now}` waits for it");
-    let body = serde_json::json!({ "error": why, "revision": now });
-    json_response(StatusCode::NOT_FOUND, &body)
+    Refused(Code::NoSuchKey, why).response_with(serde_json::json!({ "revision": now }))
 }
 
 pub(super) async fn txn_of(services: &Services, call: &Call, txn: Txn) -> Result<TxnReply, Refused> {
@@ -376,6 +438,6 @@ pub(super) async fn counted<T>(
 ) -> Result<T, Refused> {
     let mut outcome = services.admit(rpc)?;
     let done = call.await;
-    outcome.record(done.as_ref().map_or_else(errors::code, |_| Code::Ok));
+    outcome.record(done.as_ref().map_or_else(errors::code, |_| tonic::Code::Ok));
     Ok(done.map_err(|error| if matches!(rpc, Rpc::Range) { error.of_read() } else { error })?)
 }

@@ -1,36 +1,33 @@
 //! `/v1/locks`: locks for clients that speak only HTTP. A client counts the duration of its lock from before it sent the request.
 //!
-//! | request | what it does |
-//! |---------|--------------|
-//! | `POST /v1/locks/jobs/nightly` `{"duration_ms": 10000}` | waits for the lock; the answer has its lease and its fence |
-//! | `PUT …?lease=L&fence=F` | renews the lock; answers 404 when it is lost |
-//! | `DELETE …?lease=L` | gives the lock back, or the place in its queue |
-//! | `DELETE …?break=REASON` | takes the lock from its holder, and notes who that was and why |
-//! | `DELETE …?break=REASON&fence=F` | the same, only from the holder with this fence; answers 412 if it is no holder |
-//! | `GET …`, `GET /v1/locks?prefix=` | lists the holders and the waiting clients |
-//!
 //! Any node serves these requests. The holder of a lock is the first key in a queue, and etcd's clients stand in the same queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use http::request::Parts;
-use http::{Response, StatusCode};
+use http::Response;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use quorate_client::api::{
-    BrokenRow, ClaimRow, FOR_EVER_MS, HeldRow, LOCKS_PATH, LockList, LockRow, LockWish, Saying, WhenCutOff,
+    BrokenRow, ClaimRow, FOR_EVER_MS, HeldRow, LOCKS_PATH, LockList, LockRow, NewLock, Saying, WhenCutOff,
 };
 use quorate_kv::lock::{self, Mode, Place, queue_of};
 use quorate_kv::{Delete, KeyValue, LeaseId, Op, Put, Range, Revision, SortTarget, Span, Txn};
 use quorate_runtime::clock;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tonic::body::Body;
 
-use super::error::Refused;
+use super::content::{Empty, Reply, Sent, Served};
 use super::kv::{counted, found};
-use super::request::{Query, parse_json, read_body, text};
+use super::parameter::{AFTER_NAME, PREFIX_OF_NAMES, Parameter, in_path, query};
+use super::permission::Needs;
+use super::request::{Head, decoded};
+use super::request::{Query, parse_json, text};
+use super::route::routes;
+use super::route::{Rate, Waits};
 use super::{leases, page};
-use crate::pages::{json_response, to_json};
+use crate::pages::to_json;
+use crate::refusal::{Code, Refused};
 use crate::service::Services;
 use quorate_etcd::rpc::Rpc;
 use quorate_frontend::{Call, Error, Granted, LockQueue, LockRequest, Request, TERM_MS_MIN, offload_message};
@@ -52,10 +49,90 @@ const WISH_BYTES_MAX: usize = 16 << 10;
 const BROKEN: &[u8] = b"!broken!";
 const NO_LEASE: &str = "say whose lock: `?lease=`";
 
+const LOCK: Parameter = in_path(
+    "key",
+    "The name of the lock, percent-encoded; its slashes may stay. It is cheapest in the keyspace of the keys that it \
+            protects.",
+)
+.example("jobs/nightly");
+
+routes! {
+    |services, name, head, body|
+
+    /// List locks.
+    ///
+    /// Of all keyspaces.
+    listLocks: GET "/v1/locks" -> LockPage {
+        needs: Needs::Login,
+        run: list(services, head),
+        parameters: &[
+            PREFIX_OF_NAMES,
+            AFTER_NAME,
+            query("limit", "How many locks a page has at most. With it a page also ends after 1 MiB, and without it only after 32 MiB.").between(1, 1_000),
+        ],
+    }
+
+    /// Show who has a lock and who waits for it.
+    getLock: GET "/v1/locks/{key}" -> LockRow {
+        needs: Needs::ReadKeys,
+        run: show(services, &decoded(name)),
+        parameters: &[LOCK],
+    }
+
+    /// Wait for a lock.
+    ///
+    /// Answers when it is your turn. The lock lasts `duration_ms` from each renewal: count that from before you asked, on a clock that nobody
+    /// can set, and stop some time before it is over. Then you have stopped before anybody else can have the lock, whatever happened to the
+    /// network.
+    ///
+    /// Whoever names a lease may ask again, at any node, and keeps the place in the queue as long as the lease lasts.
+    takeLock: POST "/v1/locks/{key}" (NewLock) -> HeldRow {
+        needs: Needs::ChangeKeys,
+        run: take(services, decoded(name), body),
+        waits: Waits::Always,
+        parameters: &[LOCK],
+        example: r#"{"duration_ms": 10000, "owner": "db1", "reason": "backup"}"#,
+        statuses: &[(409, "The time to wait is over, and somebody else has it; or to wait for it would be a deadlock. `error` says which.")],
+    }
+
+    /// Renew a lock.
+    ///
+    /// Three times in its duration, or more often.
+    ///
+    /// Answer: it is still yours, and was at some moment after you asked.
+    renewLock: PUT "/v1/locks/{key}" -> HeldRow {
+        needs: Needs::ChangeKeys,
+        run: renew(services, &decoded(name), head),
+        rate: Rate::Free,
+        parameters: &[
+            LOCK,
+            query("lease", "Whose lock: the lease that `POST` answered with.").required(),
+            query("fence", "Which grant of the lock: the fence that `POST` answered with.").at_least(1).required(),
+        ],
+        statuses: &[(404, "It is lost: stop what you do under it.")],
+    }
+
+    /// Give a lock back, or break it.
+    ///
+    /// With `lease` whoever has it, or waits for it, gives it back. With `break` it is taken from whoever has it.
+    releaseLock: DELETE "/v1/locks/{key}" -> Released {
+        needs: Needs::ChangeKeys,
+        run: release(services, &decoded(name), head),
+        rate: Rate::Free,
+        parameters: &[
+            LOCK,
+            query("lease", "Whose lock: the lease that `POST` answered with."),
+            query("break", "Why the lock is taken from whoever has it. That is noted with the lock.").example("it+stands+still"),
+            query("fence", "With `break`: only the holder with this fence loses the lock; of a shared lock, up to 1,000 with commas between them. \
+                If none of them holds it, the answer is 412."),
+        ],
+    }
+}
+
 /// Waits for a lock.
-pub(super) async fn take(services: &Services, name: Bytes, body: Body) -> Result<Response<Body>, Refused> {
-    let body = read_body(body, WISH_BYTES_MAX).await?;
-    let wish = if body.is_empty() { LockWish::default() } else { parse_json(&body)? };
+async fn take(services: &Services, name: Bytes, body: Sent<NewLock>) -> Served<HeldRow> {
+    let body = body.bytes(WISH_BYTES_MAX).await?;
+    let wish = if body.is_empty() { NewLock::default() } else { parse_json(&body)? };
     let duration_ms = wish.duration_ms.unwrap_or(DURATION_MS);
     if !(TERM_MS_MIN..=DURATION_MS_MAX).contains(&duration_ms) {
         let why = format!("a lock lasts {TERM_MS_MIN} to {DURATION_MS_MAX} ms from each renewal, not {duration_ms}");
@@ -93,7 +170,7 @@ pub(super) async fn take(services: &Services, name: Bytes, body: Body) -> Result
             if named.is_none() {
                 end(services, lease).await?; // no client knows this lease
             }
-            return held_by_others(services, &name).await;
+            return held_by_others(services, &name).await.map(Reply::from);
         }
         Err(refused) => {
             if named.is_none() {
@@ -110,7 +187,7 @@ pub(super) async fn take(services: &Services, name: Bytes, body: Body) -> Result
         }
     }
     let (lease, fence) = (format!("{:x}", lease.0), place.created.0);
-    Ok(json_response(StatusCode::OK, &HeldRow { lease, fence, key: text(&place.key), duration_ms }))
+    Ok(Reply::of(&HeldRow { lease, fence, key: text(&place.key), duration_ms }))
 }
 
 /// Makes a lease, or sets how long it lasts from each renewal on.
@@ -123,7 +200,7 @@ async fn grant(services: &Services, lease: LeaseId, term_ms: i64) -> Result<Leas
 async fn end(services: &Services, lease: LeaseId) -> Result<(), Refused> {
     let revoke = Request::RevokeLease(lease);
     match counted(services, Rpc::LeaseRevoke, services.frontend().gate.answer(&services.call(), revoke)).await {
-        Ok(_) | Err(Refused(StatusCode::NOT_FOUND, _)) => Ok(()),
+        Ok(_) | Err(Refused(Code::NoSuchLease, _)) => Ok(()),
         Err(refused) => Err(refused),
     }
 }
@@ -139,14 +216,13 @@ async fn held_by_others(services: &Services, name: &Bytes) -> Result<Response<Bo
     let held_s = says.since_ms.map(|since| clock::wall_ms().saturating_sub(since) / 1_000);
     let since = held_s.map(|held_s| format!(" (taken {held_s} s ago)")).unwrap_or_default();
     let reason = if says.reason.is_empty() { String::new() } else { format!(" ({})", says.reason) };
-    let mut body = serde_json::to_value(&lock).expect("plain fields can be written");
-    body["error"] = format!("the lock `{}` is not free: {who}{since}{reason}", text(name)).into();
-    Ok(json_response(StatusCode::CONFLICT, &body))
+    let why = format!("the lock `{}` is not free: {who}{since}{reason}", text(name));
+    Ok(Refused(Code::LockHeld, why).response_with(serde_json::json!(lock)))
 }
 
 /// Renews a lock.
-pub(super) async fn renew(services: &Services, name: &Bytes, head: &Parts) -> Result<Response<Body>, Refused> {
-    let (services, query) = (&services.admitted(), Query::of(head, &["lease", "fence"])?);
+async fn renew(services: &Services, name: &Bytes, head: &Head) -> Served<HeldRow> {
+    let (services, query) = (&services.admitted(), Query::of(head)?);
     let lease = query.lease()?.ok_or_else(|| Refused::bad_request(NO_LEASE))?;
     let fence =
         query.number("fence", 1..=i64::MAX)?.ok_or_else(|| Refused::bad_request("say which lock: `&fence=`"))?;
@@ -163,10 +239,10 @@ pub(super) async fn renew(services: &Services, name: &Bytes, head: &Parts) -> Re
             }
             _ => "its holder was not heard for too long, or gave it back".to_owned(),
         };
-        return Err(Refused::not_found(format!("the lock is lost: {why}. Stop what you do under it")));
+        return Err(Refused(Code::LockLost, format!("the lock is lost: {why}. Stop what you do under it")));
     };
     let held = HeldRow { lease: format!("{:x}", lease.0), fence: fence.0, key: text(&kv.key), duration_ms: term_ms };
-    Ok(json_response(StatusCode::OK, &held))
+    Ok(Reply::of(&held))
 }
 
 /// The key of a lease in the queue of a lock, if it was created at the revision `fence`.
@@ -198,9 +274,17 @@ async fn places(services: &Services, name: &Bytes) -> Result<Vec<KeyValue>, Refu
     Ok(range(services, queue.clone()).await?.into_iter().filter(is_place).collect())
 }
 
+/// After `break`, the lock as it is now.
+#[derive(Serialize, JsonSchema)]
+#[serde(untagged)]
+enum Released {
+    Broken(LockRow),
+    GivenBack(Empty),
+}
+
 /// Gives a lock back, or takes it from its holder.
-pub(super) async fn release(services: &Services, name: &Bytes, head: &Parts) -> Result<Response<Body>, Refused> {
-    let (services, query) = (&services.admitted(), Query::of(head, &["lease", "break", "fence"])?);
+async fn release(services: &Services, name: &Bytes, head: &Head) -> Served<Released> {
+    let (services, query) = (&services.admitted(), Query::of(head)?);
     let fences = query.get("fence").map(|list| fences_in(&text(list))).transpose()?;
     if let Some(reason) = query.get("break") {
         return break_lock(services, name, &text(reason), fences).await;
@@ -217,7 +301,7 @@ pub(super) async fn release(services: &Services, name: &Bytes, head: &Parts) -> 
         }
     }
     end(services, lease).await?;
-    Ok(json_response(StatusCode::OK, &serde_json::json!({})))
+    Ok(Reply::of(&Released::GivenBack(Empty {})))
 }
 
 /// Deletes a key in a queue if it still exists, and does `also` in the same transaction.
@@ -245,7 +329,7 @@ async fn break_lock(
     name: &Bytes,
     reason: &str,
     fences: Option<BTreeSet<u64>>,
-) -> Result<Response<Body>, Refused> {
+) -> Served<Released> {
     if reason.is_empty() {
         return Err(Refused::bad_request("say why: `?break=REASON`. It is noted with the lock"));
     }
@@ -267,13 +351,13 @@ async fn break_lock(
     if count == 0 && fences.is_some() {
         let why =
             format!("nothing was done: the lock `{}` has changed hands, and no holder has that fence", text(name));
-        return Err(Refused(StatusCode::PRECONDITION_FAILED, why));
+        return Err(Refused(Code::PreconditionFailed, why));
     }
     if count == 0 {
         return Err(Refused::not_found(format!("nobody has the lock `{}`", text(name))));
     }
     let row = row(services, name).await.map_err(after_break)?;
-    Ok(json_response(StatusCode::OK, &row))
+    Ok(Reply::of(&Released::Broken(row)))
 }
 
 /// Ends the lease of a broken lock if it would never end. Such a lease was only for this lock.
@@ -288,7 +372,7 @@ async fn end_if_endless(services: &Services, lease: LeaseId) -> Result<(), Refus
 /// A failure after a holder has lost its lock. With 503, a client would ask another node, and that would hit the next holder.
 fn after_break(Refused(_, why): Refused) -> Refused {
     let done = "a holder has lost the lock, so look before you break it again";
-    Refused(StatusCode::GATEWAY_TIMEOUT, format!("{done}. The rest of the request failed: {why}"))
+    Refused(Code::OutcomeUnknown, format!("{done}. The rest of the request failed: {why}"))
 }
 
 /// The key that notes how a lock was broken. It is in the keyspace of the lock, but in no lock's queue.
@@ -306,8 +390,8 @@ async fn broken(services: &Services, name: &Bytes) -> Result<Option<BrokenRow>, 
 }
 
 /// Answers with the holders and the waiting clients of a lock.
-pub(super) async fn show(services: &Services, name: &Bytes) -> Result<Response<Body>, Refused> {
-    Ok(json_response(StatusCode::OK, &row(services, name).await?))
+async fn show(services: &Services, name: &Bytes) -> Served<LockRow> {
+    Ok(Reply::of(&row(services, name).await?))
 }
 
 async fn row(services: &Services, name: &Bytes) -> Result<LockRow, Refused> {
@@ -351,7 +435,7 @@ fn says(value: &[u8]) -> Saying {
 }
 
 /// A page of the list of locks.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct LockPage {
     /// The locks.
     #[serde(flatten)]
@@ -359,7 +443,7 @@ pub struct LockPage {
     /// The locks whose queues are too long for a list, each with the number of clients that are left out at its end.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub omitted: BTreeMap<String, u64>,
-    /// The keyspaces that did not answer.
+    /// The keyspaces that did not answer, and whose part is missing; only those that the caller may see or read. Left out if there are none.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unreached: BTreeSet<String>,
     /// The path of the next page.
@@ -368,8 +452,8 @@ pub struct LockPage {
 }
 
 /// Lists the locks of all keyspaces by their names. Without a limit, the page joins many answers of the keyspaces.
-pub(super) async fn list(services: &Services, head: &Parts) -> Result<Response<Body>, Refused> {
-    let query = Query::of(head, &["prefix", "after", "limit"])?;
+async fn list(services: &Services, head: &Head) -> Served<LockPage> {
+    let query = Query::of(head)?;
     let prefix = query.get("prefix").cloned().unwrap_or_default();
     let limit = page::given_limit(&query)?;
     let (frontend, call) = (services.frontend(), services.call());
@@ -396,7 +480,7 @@ pub(super) async fn list(services: &Services, head: &Parts) -> Result<Response<B
     for (holder, time) in holders.into_iter().zip(times) {
         holder.left_ms = left_ms(time);
     }
-    Ok(offload_message(move || json_response(StatusCode::OK, &page)).await?)
+    Ok(offload_message(move || Reply::of(&page)).await?)
 }
 
 fn page_of(queues: &[LockQueue]) -> LockPage {

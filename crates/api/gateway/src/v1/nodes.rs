@@ -1,129 +1,97 @@
-//! `GET /v1/nodes`: all nodes, as far as the node that answers knows them.
+//! `/v1/nodes`: nodes join and leave.
 
-use quorate_control::swami::Wanted;
+use quorate_control::swami::Command;
+use quorate_frontend::{Frontend, RemovalError};
 use quorate_model::NodeId;
-use quorate_runtime::clock;
-use serde::{Deserialize, Serialize};
+use quorate_node::registration::{Newcomer, Registrar, RegistrationError, Welcome};
 
-use super::chains::wanted;
-use super::error::Refused;
-use crate::pages::to_json;
-use quorate_frontend::{Cluster, Frontend};
-use quorate_node::keyspace;
-use quorate_node::membership::{Membership, RosterEntry, Standing};
+use super::admin::{Decided, execute, refused, revision_of, unless_refused};
+use super::content::{Reply, Served};
+use super::parameter::{Parameter, in_path, query};
+use super::permission::Needs;
+use super::request::Head;
+use super::request::{Query, number};
+use super::route::routes;
+use crate::known::nodes::{NodeList, known};
+use crate::refusal::Refused;
+use quorate_control::auth::Resource;
 
 /// The path of the list.
 pub const PATH: &str = "/v1/nodes";
 
-/// What one node knows of all nodes.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct NodeList {
-    /// The node that answered.
-    pub asked: u32,
-    /// How many signs show that the node that answered receives gossip badly; 0 when it is healthy.
-    pub health_signs: u32,
-    /// The nodes that were ever heard of, in the order of their numbers.
-    pub nodes: Vec<NodeRow>,
-    /// Nodes that are registered and have never run.
-    #[serde(default)]
-    pub unstarted: Vec<u32>,
+const NODE: Parameter = in_path("node", "The number of the node.").number().example("4");
+
+routes! {
+    |services, name, head, body|
+
+    /// List nodes, as gossip knows them.
+    listNodes: GET "/v1/nodes" -> NodeList {
+        needs: Needs::List(Resource::Node),
+        run: list(services.frontend()),
+    }
+
+    /// Register a node.
+    ///
+    /// Gives a new node its number and tells it what it has to know to start, which `quorate node join` does. The same peer address gives the
+    /// same node.
+    registerNode: POST "/v1/nodes" (Newcomer) -> Welcome {
+        needs: Needs::Root("register a node"),
+        run: register(services.frontend(), body.json().await?),
+        example: r#"{"peer": "127.0.0.1:9", "client": "127.0.0.1:8"}"#,
+    }
+
+    /// Remove a node.
+    ///
+    /// Lets it leave all keyspaces, as others take its places, and forgets it then. Refused with 409 if too few of the other nodes are up.
+    removeNode: DELETE "/v1/nodes/{node}" -> Decided {
+        needs: Needs::ChangeNode,
+        run: remove(services.frontend(), NodeId(number(name)?), head),
+        parameters: &[NODE, query("lost", "1 if it is gone for good: then nobody waits for what only it had.").between(0, 1).example("0")],
+    }
+
+    /// Let a node leave all keyspaces, as others take its places.
+    drainNode: POST "/v1/nodes/{node}/drain" -> Decided {
+        needs: Needs::ChangeNode,
+        run: execute(services.frontend(), Command::Drain(NodeId(number(name)?))),
+        parameters: &[NODE],
+    }
+
+    /// Let a node that was drained, or is being removed, be in service again.
+    restoreNode: POST "/v1/nodes/{node}/restore" -> Decided {
+        needs: Needs::ChangeNode,
+        run: execute(services.frontend(), Command::Restore(NodeId(number(name)?))),
+        parameters: &[NODE],
+    }
 }
 
-/// What is known of one node.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct NodeRow {
-    /// Its number.
-    pub node: u32,
-    /// Its name; empty if the node that answered has none configured for it.
-    pub name: String,
-    /// Whether it is alive, suspected or dead, or has left.
-    pub standing: Standing,
-    /// What it is registered for: `in service`, `draining`, `leaving`, or `removed` once it can be stopped. Left out while that is unknown.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub wanted: Option<String>,
-    /// Only while it is `draining`: whether that is done, so that it holds no keyspace and does not vote.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub drained: Option<bool>,
-    /// Its epoch, and how many times it has spoken for itself in that epoch.
-    pub incarnation: (u64, u64),
-    /// The age of the last news about it, in milliseconds.
-    pub news_ms: u64,
-    /// What it said about itself last; left out if it never did.
-    #[serde(flatten, skip_serializing_if = "Option::is_none")]
-    pub profile: Option<ProfileRow>,
+async fn list(frontend: &Frontend) -> Served<NodeList> {
+    Ok(Reply::of(&known(frontend).await?))
 }
 
-/// What a node says about itself.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ProfileRow {
-    /// Its address for clients.
-    pub client: String,
-    /// Its address for other nodes.
-    pub peer: String,
-    /// Its zone; empty if none is configured.
-    pub zone: String,
-    /// Its roles.
-    pub roles: Vec<String>,
-    /// The load of its machine's processors, in thousandths.
-    pub load_per_mille: u16,
-    /// The version that it runs.
-    pub version: String,
+/// Removes a node.
+async fn remove(frontend: &Frontend, node: NodeId, head: &Head) -> Served<Decided> {
+    let is_lost = Query::of(head)?.number("lost", 0..=1)? == Some(1);
+    let command = if is_lost { Command::Lose(node) } else { Command::Remove(node) };
+    let answer = frontend.removals.remove(node, command).await.map_err(|error| match error {
+        RemovalError::Needed(_) => Refused::conflict(error.to_string()),
+        RemovalError::Undecided(refusal) => refusal.into(),
+    })?;
+    Ok(revision_of(&unless_refused(answer)?))
 }
 
-/// Answers with the list, as JSON.
-pub(super) async fn list(frontend: &Frontend) -> Result<String, Refused> {
-    let Some(membership) = &frontend.membership else {
-        return Err(Refused::not_found("this node does not gossip, so it knows of no others"));
+/// Registers a node.
+async fn register(frontend: &Frontend, newcomer: Newcomer) -> Served<Welcome> {
+    let registrar = Registrar {
+        keyspace: &frontend.keyspace,
+        cluster: &frontend.cluster.name,
+        keyed: frontend.cluster.keyed,
+        has_tls: frontend.peers.dials_tls(),
     };
-    let decided = frontend.topology.decided().await.ok(); // gossip alone can answer, even when no decisions are known
-    let list = NodeList::of(membership, &frontend.cluster, decided.as_deref());
-    Ok(to_json(&list))
-}
-
-impl NodeList {
-    /// What `membership` knows, with the names in `cluster` and with what was decided about each node.
-    #[must_use]
-    pub fn of(membership: &Membership, cluster: &Cluster, decided: Option<&keyspace::Cluster>) -> Self {
-        let roster = membership.roster();
-        let nodes = roster.iter().map(|(node, known)| NodeRow::of(node, known, cluster, decided)).collect();
-        let registered = decided.into_iter().flat_map(|decided| &decided.state.nodes);
-        let unstarted = registered.filter(|(_, registered)| !registered.has_begun()).map(|(node, _)| node.0).collect();
-        Self { asked: membership.me().0, health_signs: membership.health_signs(), nodes, unstarted }
-    }
-}
-
-fn wanted_of(node: NodeId, decided: &keyspace::Cluster) -> Option<&'static str> {
-    let registered = decided.state.nodes.get(&node).map(|registered| wanted(registered.wanted));
-    // A node that was removed but still votes in the `_system` log has to run until another node votes in its place.
-    let left = if decided.system.contains(&node) { "leaving" } else { "removed" };
-    registered.or(decided.state.was_removed(node).then_some(left))
-}
-
-fn is_drained(node: NodeId, decided: &keyspace::Cluster) -> Option<bool> {
-    let is_draining = decided.state.nodes.get(&node)?.wanted == Wanted::Draining;
-    is_draining.then(|| decided.state.is_drained(node, &decided.system))
-}
-
-impl NodeRow {
-    fn of(node: NodeId, known: &RosterEntry, cluster: &Cluster, decided: Option<&keyspace::Cluster>) -> Self {
-        let member = cluster.members.iter().find(|member| member.id == u64::from(node.0));
-        let profile = known.profile.as_ref().map(|profile| ProfileRow {
-            client: profile.addresses.client.to_string(),
-            peer: profile.addresses.peer.to_string(),
-            zone: profile.zone.clone(),
-            roles: profile.roles.names().map(str::to_owned).collect(),
-            load_per_mille: profile.load_per_mille,
-            version: profile.version.clone(),
-        });
-        Self {
-            node: node.0,
-            name: member.map(|member| member.name.clone()).unwrap_or_default(),
-            standing: known.standing,
-            wanted: decided.and_then(|decided| wanted_of(node, decided)).map(str::to_owned),
-            drained: decided.and_then(|decided| is_drained(node, decided)),
-            incarnation: (known.incarnation.epoch, known.incarnation.count),
-            news_ms: clock::now().since(known.news_at).as_millis() as u64,
-            profile,
-        }
-    }
+    let welcome = registrar.register(newcomer, None).await.map_err(|error| match error {
+        RegistrationError::Invalid(why) => Refused::bad_request(why),
+        RegistrationError::Taken(why) => Refused::conflict(why),
+        RegistrationError::Refused(refusal) => refused(&refusal),
+        RegistrationError::Unavailable(refusal) => refusal.into(),
+    })?;
+    Ok(Reply::of(&welcome))
 }

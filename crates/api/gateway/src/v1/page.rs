@@ -8,8 +8,8 @@ use quorate_frontend::{Error, Frontend};
 use quorate_kv::Span;
 use quorate_node::mounts::Mount;
 
-use super::error::Refused;
 use super::request::{Query, text};
+use crate::refusal::{Code, Refused};
 use crate::service::Services;
 
 /// How many entries a page has by default, and how many a client may ask for.
@@ -85,7 +85,7 @@ impl Scope {
             None if name == DEFAULT => Bytes::new(),
             None => {
                 let why = format!("there is no keyspace `{name}` with keys: `quorate keyspace list` shows all");
-                return Err(Refused::not_found(why));
+                return Err(Refused(Code::NoSuchKeyspace, why));
             }
         };
         let prefix = if own.starts_with(&asked) { own } else { asked };

@@ -1,5 +1,7 @@
-//! The sender of a request to `/v1`, and the action of each route. Before a handler runs, both are checked, and the request counts for the rate
+//! The sender of a request to `/v1`, and what a route needs. Before a handler runs, both are checked, and the request counts for the rate
 //! of its user.
+
+use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -14,17 +16,80 @@ use quorate_frontend::{Error, Frontend};
 use quorate_sigv4 as sigv4;
 use tonic::body::Body;
 
-use super::Route;
-use super::error::Refused;
-use super::request::{decoded, read_body};
-use crate::service::Services;
+use super::request::{Head, decoded, read_body};
+use super::route::Rate;
+use crate::refusal::Refused;
+use crate::service::{Services, is_free};
+
+/// What the sender of a request must be allowed. The variants without a name are about what the path names.
+#[derive(Clone, Copy)]
+pub(super) enum Needs {
+    /// Anybody may.
+    Nothing,
+    /// A user. What else it needs depends on its parameters and its body, and is checked where they are used.
+    Login,
+    /// A user who may see this node's status.
+    Status,
+    /// The right to see all nodes, or all keyspaces.
+    List(Resource),
+    /// The same for nodes, but without the exception for a node that knows no cluster yet.
+    SeeAllNodes,
+    /// Root. The text is for the audit log.
+    Root(&'static str),
+    /// The same, also at a node without a majority.
+    Diagnose(&'static str),
+    /// What this call of etcd's API needs.
+    AsFor(Rpc),
+    ReadKeys,
+    ChangeKeys,
+    ChangeNode,
+    ChangeChain,
+    SeeKeyspace,
+    ChangeKeyspace,
+    SeeRole,
+    SeeUser,
+}
+
+impl Needs {
+    /// Whether a request counts for the rate of its user, as [`Services::enter`] decides it.
+    pub fn is_counted(self) -> bool {
+        match self {
+            Self::Nothing | Self::Root(_) | Self::Diagnose(_) => false,
+            Self::AsFor(rpc) => !is_free(Some(as_for(rpc))),
+            _ => true,
+        }
+    }
+}
+
+/// For the reference.
+impl fmt::Display for Needs {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Nothing => "nothing",
+            Self::AsFor(rpc) if matches!(as_for(*rpc), Action::Public) => "nothing",
+            Self::Login => "a login, and the rights to what it reads and changes",
+            Self::Status => "the right to see this node",
+            Self::List(Resource::Keyspace) => "the right to see all keyspaces",
+            Self::List(_) | Self::SeeAllNodes => "the right to see all nodes",
+            Self::Root(_) | Self::Diagnose(_) => "root",
+            Self::AsFor(rpc) if matches!(as_for(*rpc), Action::Administer(_)) => "root",
+            Self::AsFor(_) => "a login",
+            Self::ReadKeys => "the permission to read the keys below the name",
+            Self::ChangeKeys => "the permission to read and write the keys below the name",
+            Self::ChangeNode => "the right to change the node",
+            Self::SeeKeyspace => "the right to see the keyspace",
+            Self::ChangeChain | Self::ChangeKeyspace => "the right to change the keyspace",
+            Self::SeeRole => "root, or that role",
+            Self::SeeUser => "root, or that user",
+        })
+    }
+}
 
 /// Checks a request, and returns the services for its sender.
 pub(super) async fn check(
     services: &Services,
-    route: Route,
     parameter: &str,
-    head: &Parts,
+    head: &Head,
     body: &mut Body,
 ) -> Result<Services, Refused> {
     let frontend = services.frontend();
@@ -33,115 +98,31 @@ pub(super) async fn check(
     }
     let services = services.for_caller(sender(frontend, services.call().caller, head, body).await?);
     let key = decoded(parameter);
-    let (name, number) = (String::from_utf8_lossy(&key), parameter.parse::<u32>().ok());
-    let (node, keyspace) = (number.unwrap_or(0).to_string(), keyspace_name(frontend, number));
-    let action = match route {
-        Route::Describe | Route::WhoAmI => Action::Public,
-        Route::ReadClock => Action::Use,
-        // What else these need depends on their queries, headers and bodies, and is checked once those are parsed.
-        Route::ListKeys
-        | Route::GetKey
-        | Route::PutKey
-        | Route::DeleteKey
-        | Route::DeleteKeys
-        | Route::ListNames
-        | Route::CountKeys
-        | Route::ShowHistory
-        | Route::ListLeases
-        | Route::GrantLease
-        | Route::RenewLease
-        | Route::ShowLease
-        | Route::RevokeLease
-        | Route::Txn
-        | Route::Watch
-        | Route::ListBases
-        | Route::ListLocks
-        | Route::SubmitEvents
-        | Route::Create => Action::Use,
-        // Services are keys, so the frontend checks each read and write of these.
-        Route::ListServices
-        | Route::ShowService
-        | Route::PutService
-        | Route::PatchService
-        | Route::DeleteService
-        | Route::ListLiveServices
-        | Route::ShowLiveService
-        | Route::ListReports
-        | Route::ListProxies
-        | Route::PutTarget
-        | Route::PatchTarget
-        | Route::DeleteTarget => Action::Use,
-        // So is the fleet of JLB.
-        Route::ShowFleet
-        | Route::ShowFlow
-        | Route::DrainHost
-        | Route::UndrainHost
-        | Route::SetHost
-        | Route::ResetHost
-        | Route::RemoveMachine => Action::Use,
-        Route::GetVersion | Route::GetLock => Action::ReadBelow(&key),
-        Route::PutVersion | Route::ForgetVersions | Route::TakeLock | Route::RenewLock | Route::ReleaseLock => {
-            Action::ChangeBelow(&key)
-        }
-        Route::ShowStatus | Route::ShowRoundTrips | Route::ListFigures => Action::List(Resource::Node),
-        Route::ShowKeyspaceStatus => Action::List(Resource::Keyspace),
-        Route::ListOwnFigures | Route::Stream => Action::Status, // each topic of a stream is checked as its own route
-        Route::ListAlarms => Action::Use,
-        Route::DisarmAlarms => Action::Administer("Alarm"),
-        Route::ListNodes | Route::ListChains | Route::ListEvents | Route::ShowCa => Action::List(Resource::Node),
-        Route::ListTraces | Route::ShowTrace | Route::ListTraceRequests | Route::DrawTrace | Route::OrderTraceSteps => {
-            Action::List(Resource::Node)
-        }
-        // A recording takes time and memory on all nodes.
-        Route::RecordTrace | Route::StopTrace | Route::DeleteTrace => Action::Diagnose("record traces"),
-        Route::Register => Action::Administer("register a node"), // a node sees everything
-        Route::AddTicket => Action::Administer("make a ticket"),
-        Route::RotateCa => Action::Administer("rotate the CA"),
-        Route::Drain | Route::Restore | Route::Remove => Action::On(Verb::Change, Resource::Node, &node),
-        Route::Lengthen | Route::SetCopies | Route::Lead => Action::On(Verb::Change, Resource::Keyspace, &keyspace),
-        Route::SetSetting | Route::UnsetSetting => Action::Administer("change settings"), // nobody lifts their own quota
-        Route::SwitchRebalance => Action::Administer("switch rebalancing"),
-        Route::ListKeyspaces | Route::ShowSettings | Route::ShowRebalance => Action::List(Resource::Keyspace),
-        Route::ShowKeyspace => Action::On(Verb::See, Resource::Keyspace, called(parameter)),
-        Route::Move | Route::Release | Route::Compact | Route::Reshard | Route::Delete => {
-            Action::On(Verb::Change, Resource::Keyspace, called(parameter))
-        }
-        Route::ShowLogLevel => Action::List(Resource::Node),
-        Route::SetLogLevel | Route::UnsetLogLevel => Action::Administer("change the log level"),
-        super::workflows::routes!() => Action::Use, // the operation behind each checks its grant
-        Route::ListWorkflowShards => Action::List(Resource::Keyspace),
-        Route::AddWorkflowShards => Action::Administer("add shards for workflows"),
-        Route::ListCommits | Route::ShowCommit => Action::Administer("see branches in doubt"), // they show keys and values
-        Route::ResolveCommit => Action::Administer("resolve a branch in doubt"),
-        Route::LogIn => as_for(Rpc::Authenticate),
-        Route::ShowAuth => as_for(Rpc::AuthStatus),
-        Route::EnableAuth => as_for(Rpc::AuthEnable),
-        Route::DisableAuth => as_for(Rpc::AuthDisable),
-        Route::ListUsers => as_for(Rpc::UserList),
-        Route::CreateUser => as_for(Rpc::UserAdd),
-        Route::DeleteUser => as_for(Rpc::UserDelete),
-        Route::SetPassword => as_for(Rpc::UserChangePassword),
-        Route::GrantRole => as_for(Rpc::UserGrantRole),
-        Route::RevokeRole => as_for(Rpc::UserRevokeRole),
-        Route::ListRoles => as_for(Rpc::RoleList),
-        Route::CreateRole => as_for(Rpc::RoleAdd),
-        Route::DeleteRole => as_for(Rpc::RoleDelete),
-        Route::AddPermission => as_for(Rpc::RoleGrantPermission),
-        Route::RemovePermission => as_for(Rpc::RoleRevokePermission),
-        Route::ShowRole | Route::ListGrants => Action::ShowRole(&name),
-        Route::AddGrant | Route::RemoveGrant => Action::Administer("change grants"),
-        Route::ShowUser | Route::ListAccessKeys => Action::ShowUser(&name),
-        Route::AddAccessKey | Route::DeleteAccessKey => Action::Administer("change access keys"),
-        Route::ListAudit => Action::Administer("read the audit log"),
-        // The same grant as for the list of nodes, but without its exception for a node that knows no cluster yet.
-        Route::ListBackups | Route::ListBackupSchedules => Action::On(Verb::See, Resource::Node, "*"),
-        Route::SaveSnapshot => as_for(Rpc::Snapshot),
-        Route::CollectBundle => Action::Diagnose("collect a debug bundle"),
+    let name = String::from_utf8_lossy(&key);
+    let number = parameter.parse::<u32>().ok();
+    let node = number.unwrap_or(0).to_string();
+    let keyspace = keyspace_name(frontend, number);
+    let action = match head.route.needs {
+        Needs::Nothing => Action::Public,
+        Needs::Login => Action::Use,
+        Needs::Status => Action::Status,
+        Needs::List(resource) => Action::List(resource),
+        Needs::SeeAllNodes => Action::On(Verb::See, Resource::Node, "*"),
+        Needs::Root(what) => Action::Administer(what),
+        Needs::Diagnose(what) => Action::Diagnose(what),
+        Needs::AsFor(rpc) => as_for(rpc),
+        Needs::ReadKeys => Action::ReadBelow(&key),
+        Needs::ChangeKeys => Action::ChangeBelow(&key),
+        Needs::ChangeNode => Action::On(Verb::Change, Resource::Node, &node),
+        Needs::ChangeChain => Action::On(Verb::Change, Resource::Keyspace, &keyspace),
+        Needs::SeeKeyspace => Action::On(Verb::See, Resource::Keyspace, called(parameter)),
+        Needs::ChangeKeyspace => Action::On(Verb::Change, Resource::Keyspace, called(parameter)),
+        Needs::SeeRole => Action::ShowRole(&name),
+        Needs::SeeUser => Action::ShowUser(&name),
     };
-    let services = match route {
-        Route::RenewLease | Route::RevokeLease | Route::RenewLock | Route::ReleaseLock | Route::Compact => services,
-        super::workflows::routes!() => services, // each operation behind these is counted
-        _ => services.enter(Some(action))?,
+    let services = match head.route.rate {
+        Rate::Counted => services.enter(Some(action))?,
+        Rate::Free | Rate::PerOperation => services,
     };
     services.authorize(action).await?;
     Ok(services)

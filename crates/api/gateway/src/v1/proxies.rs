@@ -1,12 +1,5 @@
 //! The running proxies, and what they see of services.
 //!
-//! | request                         | asks the proxies       | for                                                     |
-//! |---------------------------------|------------------------|---------------------------------------------------------|
-//! | `/v1/live-services`             | through a shared meter | a page of services with their sums                      |
-//! | `/v1/services/NAME/live`        | through a shared meter | one service's targets, and the verdict of its experiment |
-//! | `/v1/proxies`                   | each time              | what each proxy serves, and its problems                |
-//! | `/v1/services/NAME/reports`     | each time              | a client that measures over a time of its own           |
-//!
 //! Each request reads the keys of the proxies with its sender's rights. Those keys have the tokens of the reports, so a node tells nothing
 //! for which the sender lacks the token.
 
@@ -14,8 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join;
-use http::StatusCode;
-use http::request::Parts;
 use quorate_frontend::auth::Action;
 use quorate_frontend::offload_message;
 use quorate_kv::{Range, Span};
@@ -25,16 +16,21 @@ use quorate_meter::{
 use quorate_service_catalog::change;
 use quorate_service_catalog::check_name;
 use quorate_service_catalog::stored::{PROXIES_PREFIX, ServiceRow};
+use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::error::Refused;
+use super::content::{Reply, Served};
 use super::kv::found;
 use super::page;
+use super::parameter::{AFTER_NAME, LIMIT, SERVICE, query};
+use super::permission::Needs;
+use super::request::Head;
 use super::request::{Query, text};
+use super::route::routes;
 use super::services::read_keys;
 use crate::meters::{self, TooManyMeters};
-use crate::pages::to_json;
+use crate::refusal::{Code, Refused};
 use crate::service::Services;
 
 /// The path of the list of proxies.
@@ -43,8 +39,55 @@ const LIVE_SERVICES_PATH: &str = "/v1/live-services";
 /// How many problems of each proxy the list of services names.
 const PROBLEMS_SHOWN_MAX: usize = 5;
 
+routes! {
+    |services, name, head, body|
+
+    /// List services with the sums of their live figures.
+    ///
+    /// The node asks the proxies at most every 2 s, however many clients ask it. Needs the right to read `quorate/proxies/`.
+    listLiveServices: GET "/v1/live-services" -> LiveServices {
+        needs: Needs::Login,
+        run: live_services(services, head),
+        parameters: &[
+            query("search", "A part of the name, or of an address on which the service listens."),
+            query("troubled", "List only services with `trouble`.").flag(),
+            query("settings_only", "Ask no proxy, which needs no right on their keys.").flag(),
+            LIMIT,
+            AFTER_NAME,
+        ],
+    }
+
+    /// Show the state, rate, errors and latency of each target, and the verdict of an experiment.
+    ///
+    /// The node asks the proxies at most once a second. Figures cover about the last 5 s. An experiment adds up for as long as any client asks
+    /// this node at least once a minute, and begins again when its weights change. Needs the right to read `quorate/proxies/`.
+    showLiveService: GET "/v1/services/{service}/live" -> LiveService {
+        needs: Needs::Login,
+        run: live_service(services, name, head),
+        parameters: &[SERVICE, query("baseline", "The group that the others are compared with.")],
+    }
+
+    /// Ask each proxy for its counters of a service.
+    ///
+    /// Counters only grow. Subtract those of one `instance` to measure over any time. Needs the right to read `quorate/proxies/`.
+    listReports: GET "/v1/services/{service}/reports" -> ReportList {
+        needs: Needs::Login,
+        run: reports(services, name, head),
+        parameters: &[SERVICE],
+    }
+
+    /// List the running proxies, with what each serves.
+    ///
+    /// The node asks each proxy of the page. Needs the right to read `quorate/proxies/`.
+    listProxies: GET "/v1/proxies" -> ProxyList {
+        needs: Needs::Login,
+        run: list(services, head),
+        parameters: &[LIMIT, AFTER_NAME],
+    }
+}
+
 /// A service with its live figures.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct LiveService {
     /// Whether the proxies have yet to answer.
     pending: bool,
@@ -53,21 +96,25 @@ struct LiveService {
 }
 
 /// A page of services with their live figures.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct LiveServices {
+    /// The proxies have yet to answer, so there are no states and no figures. Ask again.
     pending: bool,
+    /// The time that the figures cover. It is 0 in the first answer.
     seconds: f64,
     /// How many services there are, and how many of them have trouble, whatever the filters.
     total: usize,
+    /// Those of them with `trouble`.
     troubled: usize,
     services: Vec<Summary>,
     proxies: Vec<ProxyDigest>,
+    /// The path of the next page.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
 }
 
 /// A [`ProxyRow`] that stays short with a thousand services.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct ProxyDigest {
     name: String,
     host: String,
@@ -75,12 +122,13 @@ struct ProxyDigest {
     answers: bool,
     service_count: usize,
     problem_count: usize,
+    /// The first five.
     problems: Vec<String>,
 }
 
 /// Lists a page of proxies.
-pub(super) async fn list(services: &Services, head: &Parts) -> Result<String, Refused> {
-    let query = Query::of(head, &["limit", "after"])?;
+async fn list(services: &Services, head: &Head) -> Served<ProxyList> {
+    let query = Query::of(head)?;
     let limit = page::limit(&query)? as usize;
     let first = text(&page::first_after(&query));
     let mut later = registered(services).await?.split_off(&first).into_iter();
@@ -95,24 +143,24 @@ pub(super) async fn list(services: &Services, head: &Parts) -> Result<String, Re
         for row in proxies.iter_mut().filter(|row| row.answers && !may_read_services) {
             row.problems.fill("a problem that only users see who may read all services".to_owned());
         }
-        to_json(&ProxyList { proxies, next })
+        Reply::of(&ProxyList { proxies, next })
     };
     Ok(offload_message(encode).await?)
 }
 
 /// Passes on what each proxy reports about one service.
-pub(super) async fn reports(services: &Services, name: &str, head: &Parts) -> Result<String, Refused> {
-    Query::of(head, &[])?;
+async fn reports(services: &Services, name: &str, head: &Head) -> Served<ReportList> {
+    Query::of(head)?;
     check_name(name).map_err(Refused::bad_request)?;
     services.authorize(Action::Read(&change::span_of(name))).await?;
     let proxies = registered(services).await?;
     let sample = meters::own_sample(Subject::Service(name.to_owned()), proxies).await?;
-    Ok(offload_message(move || to_json(&ReportList::from(sample))).await?)
+    Ok(offload_message(move || Reply::of(&ReportList::from(sample))).await?)
 }
 
 /// Shows one service with its live figures.
-pub(super) async fn live_service(services: &Services, name: &str, head: &Parts) -> Result<String, Refused> {
-    let query = Query::of(head, &["baseline"])?;
+async fn live_service(services: &Services, name: &str, head: &Head) -> Served<LiveService> {
+    let query = Query::of(head)?;
     check_name(name).map_err(Refused::bad_request)?;
     let (stored, proxies) = try_join(super::services::read_row(services, name), registered(services)).await?;
     let meter = meters::read(Subject::Service(name.to_owned()), proxies).await?;
@@ -120,14 +168,14 @@ pub(super) async fn live_service(services: &Services, name: &str, head: &Parts) 
     let encode = move || {
         let pending = meter.is_none();
         let overview = Overview::of(&or_empty(meter), &stored.name, Some(&stored), baseline.as_deref());
-        overview.map(|overview| to_json(&LiveService { pending, overview }))
+        overview.map(|overview| Reply::of(&LiveService { pending, overview }))
     };
     offload_message(encode).await?.map_err(Refused::bad_request)
 }
 
 /// Lists a page of services with their live figures.
-pub(super) async fn live_services(services: &Services, head: &Parts) -> Result<String, Refused> {
-    let query = Query::of(head, &["search", "troubled", "settings_only", "limit", "after"])?;
+async fn live_services(services: &Services, head: &Head) -> Served<LiveServices> {
+    let query = Query::of(head)?;
     let limit = page::limit(&query)? as usize;
     let is_only_troubled = query.flag("troubled")?;
     let has_figures = !query.flag("settings_only")?;
@@ -151,7 +199,7 @@ pub(super) async fn live_services(services: &Services, head: &Parts) -> Result<S
         services.truncate(limit);
         let proxies = ProxyRow::of(&proxies, meter.sample()).map(ProxyDigest::from).collect();
         let seconds = meter.length().as_secs_f64();
-        to_json(&LiveServices { pending, seconds, total, troubled, services, proxies, next })
+        Reply::of(&LiveServices { pending, seconds, total, troubled, services, proxies, next })
     };
     Ok(offload_message(encode).await?)
 }
@@ -191,6 +239,6 @@ impl From<ProxyRow> for ProxyDigest {
 impl From<TooManyMeters> for Refused {
     fn from(_: TooManyMeters) -> Self {
         let why = "this node takes too many measurements at once: ask another node, or try again later";
-        Self(StatusCode::TOO_MANY_REQUESTS, why.to_owned())
+        Self(Code::TooManyRequests, why.to_owned())
     }
 }

@@ -1,10 +1,4 @@
 //! Rebalancing: the cluster spreads its chains over zones and nodes.
-//!
-//! | request | what it does |
-//! |---------|--------------|
-//! | `GET /v1/rebalance` | shows whether it is on, and the plan as this node would make it |
-//! | `POST /v1/rebalance` `{"on": true}` | switches it on or off |
-//! | `POST /v1/keyspaces/NAME/release` | lets the cluster choose the nodes of a pinned keyspace |
 
 use std::collections::BTreeSet;
 
@@ -14,19 +8,48 @@ use quorate_frontend::{Frontend, offload_message};
 use quorate_model::Feature;
 use quorate_model::NodeId;
 use quorate_node::membership::{Membership, Standing};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::admin;
-use super::error::Refused;
-use crate::pages::to_json;
+use super::admin::Decided;
+use super::content::{Reply, Served};
+use super::parameter::KEYSPACE_NAME;
+use super::permission::Needs;
+use super::route::routes;
+use quorate_control::auth::Resource;
 
 /// The path of the plan and the switch.
 pub const PATH: &str = "/v1/rebalance";
 /// How many shifts a plan shows.
 const SHIFTS_LEN_MAX: usize = 100;
 
+routes! {
+    |services, name, head, body|
+
+    /// Show how the cluster would spread its chains over zones and nodes.
+    showRebalance: GET "/v1/rebalance" -> RebalancePlan {
+        needs: Needs::List(Resource::Keyspace),
+        run: show(services.frontend()),
+    }
+
+    /// Switch rebalancing on or off.
+    switchRebalance: POST "/v1/rebalance" (Switch) -> Decided {
+        needs: Needs::Root("switch rebalancing"),
+        run: execute(services.frontend(), PlacementCommand::Switch(body.json().await?.on)),
+        example: r#"{"on": true}"#,
+    }
+
+    /// Let the cluster choose the nodes of a pinned keyspace.
+    releaseKeyspace: POST "/v1/keyspaces/{name}/release" -> Decided {
+        needs: Needs::ChangeKeyspace,
+        run: execute(services.frontend(), PlacementCommand::Release(name.to_owned())),
+        parameters: &[KEYSPACE_NAME],
+    }
+}
+
 /// What the cluster does to place its chains better.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RebalancePlan {
     /// Whether the cluster takes the shifts by itself.
     pub on: bool,
@@ -41,7 +64,7 @@ pub struct RebalancePlan {
 }
 
 /// A chain replaces a member, or changes its order.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ShiftRow {
     /// The name of its keyspace.
     pub name: String,
@@ -50,30 +73,30 @@ pub struct ShiftRow {
     /// Its members afterwards.
     pub after: Vec<u32>,
     /// `zones`, `share`, `crossings` or `heads`.
+    #[schemars(extend("enum" = ["zones", "share", "crossings", "heads"]))]
     pub reason: String,
     /// The reason, for people.
     pub why: String,
 }
 
 /// Whether the cluster should rebalance.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Switch {
     /// Whether it should.
     pub on: bool,
 }
 
-/// Answers with the plan, as JSON.
-pub(super) async fn show(frontend: &Frontend) -> Result<String, Refused> {
+async fn show(frontend: &Frontend) -> Served<RebalancePlan> {
     let state = frontend.topology.newest_state().await?;
     let roster = frontend.membership.as_ref().map(Membership::roster).unwrap_or_default();
     let running = roster.iter().filter(|(_, known)| known.standing == Standing::Alive);
     let up = running.map(|(node, _)| node).chain([frontend.cluster.me()]).collect();
-    Ok(offload_message(move || to_json(&RebalancePlan::of(&state, &up))).await?)
+    Ok(offload_message(move || Reply::of(&RebalancePlan::of(&state, &up))).await?)
 }
 
 /// Has the cluster execute an operator's command.
-pub(super) async fn execute(frontend: &Frontend, command: PlacementCommand) -> Result<String, Refused> {
+async fn execute(frontend: &Frontend, command: PlacementCommand) -> Served<Decided> {
     admin::reach_level(frontend, Feature::Zones.level(), "a cluster rebalances").await?;
     admin::execute(frontend, Command::Placement(command)).await
 }

@@ -1,11 +1,11 @@
 //! What a request to `/v1` says besides its path: parameters, conditions on revisions, and a body of bounded length.
 
-use std::ops::RangeInclusive;
+use std::ops::{Deref, RangeInclusive};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, header};
 use http_body::Body as _;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use percent_encoding::percent_decode_str;
@@ -19,7 +19,9 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 use tonic::body::Body;
 
-use super::error::Refused;
+use super::parameter::Position;
+use super::route::Route;
+use crate::refusal::{Code, Refused};
 use crate::service::{BODY_TIMEOUT, Services, TOO_SLOW};
 use quorate_etcd::convert::own;
 use quorate_etcd::decode::{self, Allowance};
@@ -28,6 +30,25 @@ use quorate_frontend::compare_and_set::{self, Conditions};
 
 /// The largest `max_age` that counts.
 const AGE_MAX: Duration = Duration::from_secs(60);
+
+/// A request without its body, and the route that it has matched.
+pub(super) struct Head {
+    pub parts: Parts,
+    pub route: &'static Route,
+}
+
+impl Deref for Head {
+    type Target = Parts;
+
+    fn deref(&self) -> &Parts {
+        &self.parts
+    }
+}
+
+/// The number of a node or a keyspace in a path.
+pub(super) fn number(parameter: &str) -> Result<u32, Refused> {
+    parameter.parse().map_err(|_| Refused::not_found(format!("`{parameter}` is no number of a node or a keyspace")))
+}
 
 /// The bytes of a percent-encoded part of a URL.
 pub(super) fn decoded(text: &str) -> Bytes {
@@ -53,12 +74,13 @@ pub(super) fn moment(parameter: &str, value: &str) -> Result<u64, Refused> {
 pub(super) struct Query(Vec<(String, Bytes)>);
 
 impl Query {
-    /// Parses the parameters of a request, and refuses those whose names are not in `names`.
-    pub fn of(head: &Parts, names: &[&str]) -> Result<Self, Refused> {
+    /// Parses the parameters of a request, and refuses those that its route does not declare.
+    pub fn of(head: &Head) -> Result<Self, Refused> {
         let pairs = head.uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
         let known = pairs.map(|pair| {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            if !names.contains(&name) {
+            if !head.route.names(Position::Query).any(|known| known == name) {
+                let names = Vec::from_iter(head.route.names(Position::Query));
                 let why = format!("there is no parameter `{name}` here, only `{}`", names.join("`, `"));
                 return Err(Refused::bad_request(why));
             }
@@ -233,7 +255,7 @@ pub(super) fn call(services: &Services, headers: &HeaderMap) -> Result<Call, Ref
 pub(crate) async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, Refused> {
     let too_long = || {
         let why = format!("the request is too large: it may have {bytes_max} bytes, so write it in parts");
-        Refused(StatusCode::PAYLOAD_TOO_LARGE, why)
+        Refused(Code::TooLarge, why)
     };
     if body.size_hint().lower() > bytes_max as u64 {
         return Err(too_long()); // before the client sends the body in vain
@@ -243,7 +265,7 @@ pub(crate) async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, Ref
         Ok(Ok(all)) => Ok(own(all.to_bytes())), // it may become the value of a key
         Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_long()),
         Ok(Err(error)) => Err(Refused::bad_request(format!("the request cannot be read: {error}"))),
-        Err(_) => Err(Refused(StatusCode::REQUEST_TIMEOUT, TOO_SLOW.to_owned())),
+        Err(_) => Err(Refused(Code::RequestTimeout, TOO_SLOW.to_owned())),
     }
 }
 

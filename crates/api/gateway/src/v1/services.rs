@@ -3,8 +3,7 @@
 //! They are ordinary keys (`quorate_service_catalog::stored`), and `quorate_service_catalog::change` plans each change. These routes read
 //! the keys for it, and run its transaction. Conflicts between services are checked only if the sender may read all of them.
 
-use http::request::Parts;
-use http::{HeaderName, Method, Response, StatusCode, header};
+use http::{HeaderName, Method, header};
 use quorate_etcd::decode::Allowance;
 use quorate_frontend::offload_message;
 use quorate_kv::{LeaseId, Range, Revision, Span, Txn};
@@ -13,24 +12,120 @@ use quorate_service_catalog::effect::Scope;
 use quorate_service_catalog::stored::{Changed, SETTINGS_BYTES_MAX, ServiceList, ServiceRow};
 use quorate_service_catalog::{check_name, check_target_address};
 use serde_json::Map;
-use tonic::body::Body;
 
-use super::error::Refused;
+use super::content::{Reply, Sent, Served};
 use super::kv::{found, txn_of};
-use super::request::{Form, Query, Tags, decoded, read_body, text};
-use crate::pages::{JSON, json_response, response, to_json};
+use super::parameter::{Parameter, SERVICE, in_path, query};
+use super::permission::Needs;
+use super::request::Head;
+use super::request::{Form, Query, Tags, decoded, text};
+use super::route::routes;
+use crate::refusal::{Code, Refused};
 use crate::service::Services;
+use quorate_service_catalog::{Service, TargetSettings};
 
 /// How often a change starts again because another one came between its read and its write.
 const ATTEMPTS_MAX: usize = 16;
 
+const IF_REVISION: Parameter = query("if_revision", "Change it only if it is at this revision; 0: if it does not exist. Otherwise 412. `If-Match` and `If-None-Match` do the \
+            same.").number();
+const DRY_RUN: Parameter = query("dry_run", "Check the change, and write nothing.").flag();
+const ADDRESS: Parameter =
+    in_path("address", "`host:port`, or `unix:/path` with its slashes percent-encoded.").example("127.0.0.1:9001");
+
+routes! {
+    |services, name, head, body|
+
+    /// List the services that proxies serve.
+    listServices: GET "/v1/services" -> ServiceList {
+        needs: Needs::Login,
+        run: list(services, head),
+        parameters: &[query("to", "Only the services with a route to this one.")],
+    }
+
+    /// Show a service and its targets.
+    ///
+    /// Answer: the service. `etag` is the revision of its settings.
+    showService: GET "/v1/services/{service}" -> ServiceRow {
+        needs: Needs::Login,
+        run: show(services, name, head),
+        parameters: &[SERVICE],
+    }
+
+    /// Create a service, or replace its settings.
+    ///
+    /// With `targets`, the list replaces all targets that have no lease; without, the targets stay.
+    putService: PUT "/v1/services/{service}" (Service) -> Changed {
+        needs: Needs::Login,
+        run: change(services, name, head, body),
+        parameters: &[SERVICE, IF_REVISION, DRY_RUN],
+        example: r#"{"listen": ["127.0.0.1:8080"], "policy": "two-choices"}"#,
+    }
+
+    /// Change some settings of a service.
+    ///
+    /// The body is a JSON merge patch (RFC 7396): `null` restores a default.
+    patchService: PATCH "/v1/services/{service}" (Service) -> Changed {
+        needs: Needs::Login,
+        run: change(services, name, head, body),
+        parameters: &[SERVICE, IF_REVISION, DRY_RUN],
+        example: r#"{"policy": "least-connections"}"#,
+    }
+
+    /// Delete a service and its targets.
+    ///
+    /// Succeeds also if there is none.
+    deleteService: DELETE "/v1/services/{service}" -> Changed {
+        needs: Needs::Login,
+        run: change(services, name, head, body),
+        parameters: &[SERVICE, IF_REVISION, DRY_RUN],
+    }
+
+    /// Add a target, or replace its settings.
+    ///
+    /// With `lease`, the target disappears when the lease ends.
+    putTarget: PUT "/v1/services/{service}/targets/{address}" (TargetSettings) -> Changed {
+        needs: Needs::Login,
+        run: change_target(services, name, head, body),
+        parameters: &[
+            SERVICE,
+            ADDRESS,
+            IF_REVISION,
+            DRY_RUN,
+            query("lease", "A lease, in hexadecimal. A target that has no lease cannot get one: 409."),
+        ],
+        example: r#"{"weight": 3}"#,
+    }
+
+    /// Change some settings of a target.
+    ///
+    /// The body is a JSON merge patch (RFC 7396). The target keeps its lease.
+    patchTarget: PATCH "/v1/services/{service}/targets/{address}" (TargetSettings) -> Changed {
+        needs: Needs::Login,
+        run: change_target(services, name, head, body),
+        parameters: &[SERVICE, ADDRESS, IF_REVISION, DRY_RUN],
+        example: r#"{"draining": true}"#,
+    }
+
+    /// Remove a target.
+    ///
+    /// Succeeds also if there is none.
+    deleteTarget: DELETE "/v1/services/{service}/targets/{address}" -> Changed {
+        needs: Needs::Login,
+        run: change_target(services, name, head, body),
+        parameters: &[SERVICE, ADDRESS, IF_REVISION, DRY_RUN],
+    }
+}
+
 /// Lists all services, or those with a route to one.
-pub(super) async fn list(services: &Services, head: &Parts) -> Result<String, Refused> {
-    let to = Query::of(head, &["to"])?.get("to").map(|name| text(name));
+async fn list(services: &Services, head: &Head) -> Served<ServiceList> {
+    let to = Query::of(head)?.get("to").map(|name| text(name));
     let (_, keys) = read_keys(services, change::span_of_all()).await?;
     let encode = move || {
         let is_wanted = |row: &ServiceRow| to.as_ref().is_none_or(|to| has_route_to(row, to));
-        to_json(&ServiceList { services: keys.mirror().rows_with_warnings(Scope::Cluster).filter(is_wanted).collect() })
+        Reply::of(&ServiceList {
+            services: keys.mirror().rows_with_warnings(Scope::Cluster).filter(is_wanted).collect(),
+        })
     };
     Ok(offload_message(encode).await?)
 }
@@ -40,11 +135,11 @@ fn has_route_to(row: &ServiceRow, service: &str) -> bool {
 }
 
 /// Shows one service.
-pub(super) async fn show(services: &Services, name: &str, head: &Parts) -> Result<Response<Body>, Refused> {
-    Query::of(head, &[])?;
+async fn show(services: &Services, name: &str, head: &Head) -> Served<ServiceRow> {
+    Query::of(head)?;
     check_name(name).map_err(Refused::bad_request)?;
     let row = read_row(services, name).await?;
-    Ok(tagged(to_json(&row), Revision(row.revision)))
+    Ok(Reply::of(&row).tagged(Form::Raw.tag(Revision(row.revision))))
 }
 
 /// One service, with its warnings.
@@ -63,30 +158,19 @@ pub(super) async fn read_row(services: &Services, name: &str) -> Result<ServiceR
 }
 
 /// Writes, patches or deletes a service.
-pub(super) async fn change(
-    services: &Services,
-    name: &str,
-    head: &Parts,
-    body: Body,
-) -> Result<Response<Body>, Refused> {
+async fn change<T>(services: &Services, name: &str, head: &Head, body: Sent<T>) -> Served<Changed> {
     check_name(name).map_err(Refused::bad_request)?;
-    let (change, mode) = read_change(head, body, &["if_revision", "dry_run"]).await?;
+    let (change, mode) = read_change(head, body).await?;
     commit(services, name, None, &change, mode).await
 }
 
 /// Writes, patches or deletes a target. `path` is `SERVICE/targets/ADDRESS`.
-pub(super) async fn change_target(
-    services: &Services,
-    path: &str,
-    head: &Parts,
-    body: Body,
-) -> Result<Response<Body>, Refused> {
+async fn change_target<T>(services: &Services, path: &str, head: &Head, body: Sent<T>) -> Served<Changed> {
     let (name, address) = path.split_once("/targets/").expect("the route has matched");
     let address = text(&decoded(address));
     check_name(name).map_err(Refused::bad_request)?;
     check_target_address(&address).map_err(Refused::bad_request)?;
-    let parameters = ["if_revision", "dry_run", "lease"];
-    let (change, mode) = read_change(head, body, &parameters[..if head.method == Method::PUT { 3 } else { 2 }]).await?;
+    let (change, mode) = read_change(head, body).await?;
     commit(services, name, Some(&address), &change, mode).await
 }
 
@@ -97,10 +181,10 @@ enum Mode {
     DryRun,
 }
 
-async fn read_change(head: &Parts, body: Body, parameters: &[&str]) -> Result<(Change, Mode), Refused> {
-    let query = Query::of(head, parameters)?;
+async fn read_change<T>(head: &Head, body: Sent<T>) -> Result<(Change, Mode), Refused> {
+    let query = Query::of(head)?;
     let mode = if query.flag("dry_run")? { Mode::DryRun } else { Mode::Write };
-    let body = read_body(body, SETTINGS_BYTES_MAX).await?;
+    let body = body.bytes(SETTINGS_BYTES_MAX).await?;
     Allowance::USUAL.check_json(&body).map_err(|error| Refused::bad_request(error.to_string()))?;
     let fields = if body.is_empty() { Ok(Map::new()) } else { serde_json::from_slice(&body) };
     let change = Change {
@@ -118,7 +202,7 @@ async fn read_change(head: &Parts, body: Body, parameters: &[&str]) -> Result<(C
     Ok((change, mode))
 }
 
-fn revisions_in(head: &Parts, header: &HeaderName) -> Result<Option<Revisions>, Refused> {
+fn revisions_in(head: &Head, header: &HeaderName) -> Result<Option<Revisions>, Refused> {
     Ok(Tags::of(&head.headers, header)?.map(|tags| match tags {
         Tags::Any => Revisions::Any,
         Tags::Of(tags) => Revisions::Of(tags.iter().map(|tag| tag.revision).collect()),
@@ -137,7 +221,7 @@ async fn commit(
     address: Option<&str>,
     change: &Change,
     mode: Mode,
-) -> Result<Response<Body>, Refused> {
+) -> Served<Changed> {
     for _ in 0..ATTEMPTS_MAX {
         let (read_at, keys) = read_keys(services, change::span_of(name)).await?;
         let (txn, warnings) = match address {
@@ -149,9 +233,7 @@ async fn commit(
             let why = format!("one request changes at most {} targets: add or remove them in parts", ops_max - 1);
             return Err(Refused::bad_request(why));
         }
-        let unchanged = || {
-            json_response(StatusCode::OK, &Changed { revision: read_at.0, changed: false, warnings: warnings.clone() })
-        };
+        let unchanged = || Reply::of(&Changed { revision: read_at.0, changed: false, warnings: warnings.clone() });
         if mode == Mode::DryRun {
             txn_of(services, &services.call(), change::dry_run(txn)).await?;
             return Ok(unchanged());
@@ -161,10 +243,8 @@ async fn commit(
         }
         let reply = txn_of(services, &services.call(), txn).await?;
         if reply.done.succeeded {
-            return Ok(tagged(
-                to_json(&Changed { revision: reply.revision.0, changed: true, warnings }),
-                reply.revision,
-            ));
+            let changed = Changed { revision: reply.revision.0, changed: true, warnings };
+            return Ok(Reply::of(&changed).tagged(Form::Raw.tag(reply.revision)));
         }
     }
     Err(Refused::unavailable("nothing was changed: others change the service all the time. Try again"))
@@ -192,7 +272,7 @@ async fn plan_service(
 async fn read_all(services: &Services) -> Result<Option<StoredKeys>, Refused> {
     match read_keys(services, change::span_of_all()).await {
         Ok((_, all)) => Ok(Some(all)),
-        Err(Refused(StatusCode::FORBIDDEN, _)) => Ok(None),
+        Err(Refused(Code::PermissionDenied, _)) => Ok(None),
         Err(refused) => Err(refused),
     }
 }
@@ -203,13 +283,7 @@ impl From<Rejected> for Refused {
             Rejected::Invalid(why) => Self::bad_request(why),
             Rejected::Missing(why) => Self::not_found(why),
             Rejected::Conflict(why) => Self::conflict(why),
-            Rejected::Outdated(why) => Self(StatusCode::PRECONDITION_FAILED, why),
+            Rejected::Outdated(why) => Self(Code::PreconditionFailed, why),
         }
     }
-}
-
-fn tagged(body: String, revision: Revision) -> Response<Body> {
-    let mut response = response(StatusCode::OK, JSON, body);
-    response.headers_mut().insert(header::ETAG, Form::Raw.tag(revision));
-    response
 }

@@ -1,14 +1,7 @@
 //! The settings that concern a keyspace or the cluster.
-//!
-//! | request | what it does |
-//! |---------|--------------|
-//! | `GET /v1/settings` | shows what is in force, and where the files of nodes differ |
-//! | `PUT /v1/settings/NAME` `{"value": "72h"}` | sets a value; with `?keyspace=K` or `?user=U` for that keyspace or user |
-//! | `DELETE /v1/settings/NAME` | lets the files decide again |
 
 use std::time::Duration;
 
-use http::request::Parts;
 use quorate_control::settings::{Change, Key, Scope, Value};
 use quorate_control::swami::{Command, State};
 use quorate_frontend::Frontend;
@@ -16,13 +9,20 @@ use quorate_model::Feature;
 use quorate_node::config::settings::{parse_key, parse_value};
 use quorate_node::registration::current_state;
 use quorate_node::settings::Overview;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::admin;
-use super::error::Refused;
+use super::admin::Decided;
+use super::content::{Reply, Served};
+use super::parameter::{Parameter, in_path, query};
+use super::permission::Needs;
+use super::request::Head;
 use super::request::Query;
-use crate::pages::to_json;
+use super::route::routes;
+use crate::refusal::Refused;
+use quorate_control::auth::Resource;
 
 /// The path of the settings.
 pub const PATH: &str = "/v1/settings";
@@ -30,29 +30,61 @@ pub const PATH: &str = "/v1/settings";
 /// How long a read waits for a majority. Then the node answers with what it knows.
 const NEWEST_WAIT_MAX: Duration = Duration::from_secs(1);
 
+const SETTING: Parameter =
+    in_path("setting", "Its name, as `GET /v1/settings` shows it.").example("auto_compaction_retention");
+const FOR_KEYSPACE: Parameter = query("keyspace", "Only for the keyspace of this name.").example("default");
+const FOR_USER: Parameter =
+    query("user", "For the user of this name, in place of a keyspace: `requests_per_second` or `quota_bytes`.");
+
+routes! {
+    |services, name, head, body|
+
+    /// Show the settings of keyspaces and of the cluster, and the nodes whose files differ.
+    ///
+    /// Answer: what is in force. Without a majority, what the node that is asked knows.
+    showSettings: GET "/v1/settings" -> Overview {
+        needs: Needs::List(Resource::Keyspace),
+        run: show(services.frontend()),
+    }
+
+    /// Set a value on all nodes, whatever their files say.
+    setSetting: PUT "/v1/settings/{setting}" (NewValue) -> Decided {
+        needs: Needs::Root("change settings"),
+        run: set(services.frontend(), name, head, body.json().await?),
+        parameters: &[SETTING, FOR_KEYSPACE, FOR_USER],
+        example: r#"{"value": "72h"}"#,
+    }
+
+    /// Let the files of the nodes decide again.
+    unsetSetting: DELETE "/v1/settings/{setting}" -> Decided {
+        needs: Needs::Root("change settings"),
+        run: unset(services.frontend(), name, head),
+        parameters: &[SETTING, FOR_KEYSPACE, FOR_USER],
+    }
+}
+
 /// The new value of a setting.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewValue {
     /// The value, written as in the configuration file.
     pub value: String,
 }
 
-/// Answers with the settings, as JSON.
-pub(super) async fn show(frontend: &Frontend) -> Result<String, Refused> {
+async fn show(frontend: &Frontend) -> Served<Overview> {
     let overview = Overview::of(&newest_state(frontend).await?, frontend.mounts.own_settings());
-    Ok(to_json(&overview))
+    Ok(Reply::of(&overview))
 }
 
 /// Sets a value.
-pub(super) async fn set(frontend: &Frontend, name: &str, head: &Parts, new: NewValue) -> Result<String, Refused> {
+async fn set(frontend: &Frontend, name: &str, head: &Head, new: NewValue) -> Served<Decided> {
     let key = key(name, head)?;
     let value = parse_value(key.setting, &new.value).map_err(Refused::bad_request)?;
     change(frontend, key, Some(value)).await
 }
 
 /// Takes back what was set.
-pub(super) async fn unset(frontend: &Frontend, name: &str, head: &Parts) -> Result<String, Refused> {
+async fn unset(frontend: &Frontend, name: &str, head: &Head) -> Served<Decided> {
     let key = key(name, head)?;
     newest_state(frontend).await?.check_unset(&key).map_err(|refusal| Refused::not_found(refusal.to_string()))?;
     change(frontend, key, None).await
@@ -65,8 +97,8 @@ async fn newest_state(frontend: &Frontend) -> Result<State, Refused> {
     }
 }
 
-fn key(name: &str, head: &Parts) -> Result<Key, Refused> {
-    let query = Query::of(head, &["keyspace", "user"])?;
+fn key(name: &str, head: &Head) -> Result<Key, Refused> {
+    let query = Query::of(head)?;
     let named = |what| query.get(what).map(|name| String::from_utf8_lossy(name).into_owned());
     let scope = match (named("keyspace"), named("user")) {
         (None, None) => Scope::Cluster,
@@ -79,7 +111,7 @@ fn key(name: &str, head: &Parts) -> Result<Key, Refused> {
     parse_key(name, scope).map_err(Refused::bad_request)
 }
 
-async fn change(frontend: &Frontend, key: Key, value: Option<Value>) -> Result<String, Refused> {
+async fn change(frontend: &Frontend, key: Key, value: Option<Value>) -> Served<Decided> {
     admin::reach_level(
         frontend,
         Feature::ClusterSettings.level(),

@@ -25,8 +25,6 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{self, BoxStream, SelectAll};
 use futures_util::{FutureExt as _, StreamExt as _};
-use http::request::Parts;
-use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use percent_encoding::percent_encode;
 use quorate_frontend::{Error, offload_message};
@@ -35,24 +33,28 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::body::Body;
 
-use super::error::Refused;
+use super::content::{EventStream, Served};
 use super::page::IN_QUERY;
+use super::parameter::{in_header, query};
+use super::permission::Needs;
+use super::request::Head;
 use super::request::{decoded, text};
+use super::route::routes;
 use super::stream_places::Place;
 use super::watch::{HEARTBEAT, LAST_EVENT_ID, event_stream};
-use super::{ROUTES, Route};
+use crate::refusal::Refused;
 use crate::service::Services;
 
 /// All topics.
 #[rustfmt::skip]
 const TOPICS: &[Topic] = &[
-    Topic { name: "events", route: Route::ListEvents, defaults: "max_age=1s", news: News::AfterCursor },
-    Topic { name: "figures", route: Route::ListFigures, defaults: "", news: News::AfterCursor },
-    Topic { name: "nodes", route: Route::ListNodes, defaults: "", news: News::AnyChangeBut("news_ms load_per_mille incarnation") },
-    Topic { name: "chains", route: Route::ListChains, defaults: "", news: News::AnyChangeBut("revision lease_ms last committed round_trip_ms sync_ms") },
-    Topic { name: "keyspaces", route: Route::ListKeyspaces, defaults: "", news: News::AnyChangeBut("revision") },
-    Topic { name: "status", route: Route::ShowStatus, defaults: "", news: News::AnyChangeBut(MEASURED_IN_STATUS) },
-    Topic { name: "locks", route: Route::ListLocks, defaults: "limit=100", news: News::AnyChangeBut("left_ms") },
+    Topic { name: "events", defaults: "max_age=1s", news: News::AfterCursor },
+    Topic { name: "figures", defaults: "", news: News::AfterCursor },
+    Topic { name: "nodes", defaults: "", news: News::AnyChangeBut("news_ms load_per_mille incarnation") },
+    Topic { name: "chains", defaults: "", news: News::AnyChangeBut("revision lease_ms last committed round_trip_ms sync_ms") },
+    Topic { name: "keyspaces", defaults: "", news: News::AnyChangeBut("revision") },
+    Topic { name: "status", defaults: "", news: News::AnyChangeBut(MEASURED_IN_STATUS) },
+    Topic { name: "locks", defaults: "limit=100", news: News::AnyChangeBut("left_ms") },
 ];
 const MEASURED_IN_STATUS: &str =
     "revision applied_index bytes leases connections memory_bytes lease_ms last committed lag round_trip_ms sync_ms";
@@ -63,10 +65,31 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the stream waits for the first answers before it begins.
 const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+routes! {
+    |services, name, head, body|
+
+    /// Hear of several topics on one connection.
+    ///
+    /// Server-sent events. The type of an event is its topic, and `data` is the answer of `GET /v1/TOPIC`: first as it is, and then within a
+    /// second whenever it has changed. `events` and `figures` send only what is new. `TOPIC.NAME=VALUE` gives a topic a parameter of its route,
+    /// as in `locks.prefix=jobs/`. Each topic needs the permission of its route all the time. An event of the type `error` has `topic`,
+    /// `status`, `error`, and `ended` if that topic does not go on.
+    ///
+    /// Answer: a stream that ends when all its topics have ended.
+    stream: GET "/v1/stream" -> EventStream {
+        needs: Needs::Status,
+        run: open(services, head),
+        parameters: &[
+            query("topics", "Some of `events`, `figures`, `nodes`, `chains`, `keyspaces`, `status` and `locks`, with commas between.").required().example("nodes"),
+            in_header("last-event-id", "The last `id` of an earlier stream, of any node."),
+        ],
+        answer_examples: &["event: nodes\ndata: {\"asked\":1,"],
+    }
+}
 struct Topic {
+    /// Its route is `/v1/NAME`.
     name: &'static str,
-    /// A route without a part in braces.
-    route: Route,
     /// Its parameters, unless the client gives others.
     defaults: &'static str,
     news: News,
@@ -116,7 +139,7 @@ struct Merged {
 }
 
 /// Streams the topics until the client disconnects, or may see none of them any more.
-pub(super) async fn open(services: &Services, head: &Parts) -> Result<Response<Body>, Refused> {
+async fn open(services: &Services, head: &Head) -> Served<EventStream> {
     let mut subscriptions = subscriptions(services, head)?;
     let place = Place::take(services.frontend().auth.identity_of(&services.call().caller).await.ok())?;
     let resumed = subscriptions.iter().filter_map(|one| Some((one.topic.name, one.cursor.clone()?)));
@@ -126,18 +149,18 @@ pub(super) async fn open(services: &Services, head: &Parts) -> Result<Response<B
     for (subscription, first) in subscriptions.into_iter().zip(firsts) {
         let first = match first.ok().flatten() {
             // A browser that gets status 200 reconnects whenever the stream ends, for ever.
-            Some(Message { topic, outcome: Err(Refused(status, why)) }) if is_lasting(status) => {
-                return Err(Refused(status, format!("{why} (topic `{topic}`)")));
+            Some(Message { topic, outcome: Err(Refused(code, why)) }) if code.is_lasting() => {
+                return Err(Refused(code, format!("{why} (topic `{topic}`)")));
             }
             first => first,
         };
         merged.topics.push(stream::iter(first).chain(stream::unfold(subscription, Subscription::next)).boxed());
     }
-    Ok(event_stream(services, stream::unfold(merged, Merged::next)))
+    Ok(event_stream(services, stream::unfold(merged, Merged::next)).into())
 }
 
 /// The topics that a request names, each with its parameters and its cursor.
-fn subscriptions(services: &Services, head: &Parts) -> Result<Vec<Subscription>, Refused> {
+fn subscriptions(services: &Services, head: &Head) -> Result<Vec<Subscription>, Refused> {
     let query: Vec<_> = pairs(head.uri.query().unwrap_or_default()).collect();
     let names = query.iter().find(|(name, _)| *name == "topics").map(|(_, names)| text(&decoded(names)));
     let mut all: Vec<Subscription> = Vec::new();
@@ -175,11 +198,6 @@ fn pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
     query.split('&').filter(|pair| !pair.is_empty()).map(|pair| pair.split_once('=').unwrap_or((pair, "")))
 }
 
-/// Whether asking again would not help.
-fn is_lasting(status: StatusCode) -> bool {
-    status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS
-}
-
 impl Subscription {
     fn new(services: Services, topic: &'static Topic) -> Self {
         let pause = Duration::ZERO;
@@ -204,8 +222,7 @@ impl Subscription {
         let mut asking = JoinSet::new();
         asking.spawn(ask(self.services.for_caller(self.services.call().caller.uncounted()), self.topic, self.uri()));
         let outcome = asking.join_next().await.and_then(Result::ok).unwrap_or_else(|| Err(Error::Stopped.into()));
-        let digest =
-            outcome.as_ref().map_or_else(|Refused(status, why)| digest(&(status, why)), |answer| answer.digest);
+        let digest = outcome.as_ref().map_or_else(|Refused(code, why)| digest(&(code, why)), |answer| answer.digest);
         self.pause = INTERVAL;
         if self.sent.replace(digest) == Some(digest) {
             return None;
@@ -216,28 +233,31 @@ impl Subscription {
                 self.pause = CATCH_UP_INTERVAL;
             }
             Ok(_) => {}
-            Err(Refused(status, _)) => self.has_ended = is_lasting(*status),
+            Err(Refused(code, _)) => self.has_ended = code.is_lasting(),
         }
         Some(Message { topic: self.topic.name, outcome })
     }
 
     /// Of two parameters with one name, a route takes the first.
     fn uri(&self) -> String {
-        let (.., path) = ROUTES.iter().find(|(route, ..)| *route == self.topic.route).expect("each route has a row");
         let after =
             self.cursor.as_ref().map(|cursor| format!("after={}&", percent_encode(cursor.as_bytes(), IN_QUERY)));
-        format!("{path}?{}{}&{}", after.unwrap_or_default(), self.parameters.join("&"), self.topic.defaults)
+        format!(
+            "/v1/{}?{}{}&{}",
+            self.topic.name,
+            after.unwrap_or_default(),
+            self.parameters.join("&"),
+            self.topic.defaults
+        )
     }
 }
 
 /// Serves the topic's route as if the client had asked it.
 fn ask(services: Services, topic: &'static Topic, uri: String) -> BoxFuture<'static, Result<Answer, Refused>> {
     async move {
-        let request = Request::get(uri).body(()).map_err(|error| Refused::bad_request(error.to_string()))?;
-        let (head, ()) = request.into_parts();
-        let response = super::answer(&services, topic.route, "", &head, Body::empty()).await?;
-        let body = response.into_body().collect().await.map_err(|status| Refused::unavailable(status.message()))?;
-        Ok(offload_message(move || Answer::of(&body.to_bytes(), topic.news)).await?)
+        let response = super::answer(&services, "", &super::own_request(&uri)?, Body::empty()).await?;
+        let body = super::content::collected(response).await?;
+        Ok(offload_message(move || Answer::of(&body, topic.news)).await?)
     }
     .boxed()
 }
@@ -293,9 +313,9 @@ impl Merged {
                 let id = Vec::from_iter(self.cursors.iter().map(|(topic, cursor)| format!("{topic}={cursor}")));
                 format!("event: {topic}\nid: {}\ndata: {json}\n\n", id.join("&"))
             }
-            Err(Refused(status, why)) => {
-                let error =
-                    json!({ "topic": topic, "status": status.as_u16(), "error": why, "ended": is_lasting(status) });
+            Err(Refused(code, why)) => {
+                let status = code.status().as_u16();
+                let error = json!({ "topic": topic, "status": status, "error": why, "ended": code.is_lasting(), "code": code.name() });
                 format!("event: error\ndata: {error}\n\n")
             }
         }
@@ -304,15 +324,13 @@ impl Merged {
 
 #[cfg(test)]
 mod tests {
-    use http::Method;
-
     use super::*;
 
     #[test]
-    fn each_topic_only_reads() {
+    fn each_topic_is_a_route() {
         for topic in TOPICS {
-            let (_, method, path) = ROUTES.iter().find(|(route, ..)| *route == topic.route).expect("it has a row");
-            assert!(method == Method::GET && !path.contains('{'), "{}", topic.name);
+            let path = format!("/v1/{}", topic.name);
+            assert_eq!(super::super::own_request(&path).expect("it has a route").route.path, path);
         }
     }
 }

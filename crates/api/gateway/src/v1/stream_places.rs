@@ -4,10 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use http::StatusCode;
 use quorate_frontend::auth::Identity;
 
-use super::error::Refused;
+use crate::refusal::{Code, Refused};
 
 /// How many streams a node serves at once, and how many more for root.
 const STREAMS_MAX: usize = 256;
@@ -36,7 +35,7 @@ impl Place {
                 return Ok(Self(user));
             }
         };
-        Err(Refused(StatusCode::TOO_MANY_REQUESTS, format!("{why}: close one, or ask another node")))
+        Err(Refused(Code::TooManyRequests, format!("{why}: close one, or ask another node")))
     }
 }
 

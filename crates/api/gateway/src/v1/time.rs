@@ -1,15 +1,31 @@
 //! `GET /v1/time`: the clocks of this node, so that clients can compare how fast clocks run.
 
 use quorate_runtime::clock;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::pages::to_json;
+use super::content::{Reply, Served};
+use super::permission::Needs;
+use super::route::routes;
+use std::future::ready;
 
 /// The path of the request.
 pub const PATH: &str = "/v1/time";
 
+routes! {
+    |services, name, head, body|
+
+    /// Read the node's chip clock.
+    ///
+    /// Two readings tell how fast it goes against your own: `quorate time show` does that.
+    readClock: GET "/v1/time" -> TimeRow {
+        needs: Needs::Login,
+        run: ready(read()),
+    }
+}
+
 /// A reading of a node's clocks.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TimeRow {
     /// The monotonic clock that leases are counted on: nanoseconds since a moment that only this node knows.
     pub chip_ns: u64,
@@ -30,8 +46,7 @@ fn processor_mhz() -> Option<f64> {
     line.split_once(':')?.1.trim().parse().ok()
 }
 
-/// Answers with the reading, as JSON.
-pub(super) fn read() -> String {
+pub(super) fn read() -> Served<TimeRow> {
     let source = std::fs::read_to_string("/sys/devices/system/clocksource/clocksource0/current_clocksource");
     let row = TimeRow {
         source: source.map_or_else(|_| "unknown".to_owned(), |source| source.trim().to_owned()),
@@ -40,5 +55,5 @@ pub(super) fn read() -> String {
         system_ns: clock::steered().0,
         chip_ns: clock::now().0,
     };
-    to_json(&row)
+    Ok(Reply::of(&row))
 }

@@ -1,10 +1,4 @@
 //! Tickets, and the cluster's own CA. No request and no answer contains a secret.
-//!
-//! | request | what it does |
-//! |---------|--------------|
-//! | `POST /v1/tickets` `{"digest": "..", "ttl_ms": n}` | admits one node that knows the secret behind the digest |
-//! | `GET /v1/ca` | shows the CA, and how far a change has come |
-//! | `POST /v1/ca/rotate` | has the nodes change to a new CA, and withdraws all tickets |
 
 use quorate_control::swami::trust::{Ca, Stage, TrustCommand, TrustRefusal};
 use quorate_control::swami::{Command, State};
@@ -14,26 +8,55 @@ use quorate_node::hex;
 use quorate_node::registration::current_state;
 use quorate_runtime::clock;
 use quorate_runtime::net::TlsMode;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::admin;
-use super::error::Refused;
+use super::admin::Decided;
+use super::content::{Reply, Served};
+use super::permission::Needs;
+use super::route::routes;
+use crate::refusal::Refused;
+use quorate_control::auth::Resource;
 
 /// How long a ticket is valid at most.
 const TICKET_TTL_MS_MAX: u64 = 3_600_000;
 
+routes! {
+    |services, name, head, body|
+
+    /// Admit one node that knows a secret, as `quorate node ticket` does.
+    addTicket: POST "/v1/tickets" (NewTicket) -> AcceptedTicket {
+        needs: Needs::Root("make a ticket"),
+        run: add_ticket(services.frontend(), body.json().await?),
+        example: r#"{"digest": "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef", "ttl_ms": 60000}"#,
+    }
+
+    /// Show the cluster's own CA.
+    showCa: GET "/v1/ca" -> CaStatus {
+        needs: Needs::List(Resource::Node),
+        run: show_ca(services.frontend()),
+    }
+
+    /// Have the nodes change to a new CA, and withdraw all tickets.
+    rotateCa: POST "/v1/ca/rotate" -> Decided {
+        needs: Needs::Root("rotate the CA"),
+        run: rotate_ca(services.frontend()),
+    }
+}
+
 /// A ticket that the cluster should accept.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewTicket {
-    /// The digest of its secret.
+    /// HMAC-SHA256 of the word `ticket` with the secret as key, in hexadecimal.
     pub digest: String,
     /// How long it is valid.
     pub ttl_ms: u64,
 }
 
 /// What the holder of a new ticket has to know.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AcceptedTicket {
     /// The fingerprints of the cluster's own CAs.
     pub authorities: Vec<String>,
@@ -44,11 +67,12 @@ pub struct AcceptedTicket {
 }
 
 /// The cluster's own CA.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CaStatus {
     /// The fingerprints of the trusted CAs, the issuing one first.
     pub authorities: Vec<String>,
     /// `settled`, `due`, `trusting` or `issuing`.
+    #[schemars(extend("enum" = ["settled", "due", "trusting", "issuing"]))]
     pub stage: String,
     /// The nodes that have not confirmed the stage.
     pub waits_for: Vec<u32>,
@@ -56,7 +80,7 @@ pub struct CaStatus {
     pub open_tickets: usize,
 }
 
-pub(super) async fn add_ticket(frontend: &Frontend, ticket: NewTicket) -> Result<String, Refused> {
+async fn add_ticket(frontend: &Frontend, ticket: NewTicket) -> Served<AcceptedTicket> {
     let digest =
         hex::decode(&ticket.digest).ok_or_else(|| Refused::bad_request("`digest` is not 64 hexadecimal digits"))?;
     if !(1..=TICKET_TTL_MS_MAX).contains(&ticket.ttl_ms) {
@@ -70,10 +94,10 @@ pub(super) async fn add_ticket(frontend: &Frontend, ticket: NewTicket) -> Result
     let state = ready_state(frontend).await?; // no further CA appears while the ticket is open
     let authorities = state.trust.ca.iter().flat_map(Ca::trusted).cloned().collect();
     let peer = state.nodes.get(&frontend.cluster.me()).map(|node| node.addresses.peer.clone()).unwrap_or_default();
-    Ok(serde_json::json!(AcceptedTicket { authorities, expires_ms, peer }).to_string())
+    Ok(Reply::of(&AcceptedTicket { authorities, expires_ms, peer }))
 }
 
-pub(super) async fn show_ca(frontend: &Frontend) -> Result<String, Refused> {
+async fn show_ca(frontend: &Frontend) -> Served<CaStatus> {
     let state = ready_state(frontend).await?;
     let ca = own_ca(&state)?;
     let stage = match ca.stage {
@@ -88,10 +112,10 @@ pub(super) async fn show_ca(frontend: &Frontend) -> Result<String, Refused> {
         waits_for: state.nodes.keys().filter(|node| !ca.confirmed.contains(node)).map(|node| node.0).collect(),
         open_tickets: state.trust.open_ticket_count(clock::wall_ms()),
     };
-    Ok(serde_json::json!(status).to_string())
+    Ok(Reply::of(&status))
 }
 
-pub(super) async fn rotate_ca(frontend: &Frontend) -> Result<String, Refused> {
+async fn rotate_ca(frontend: &Frontend) -> Served<Decided> {
     own_ca(&*ready_state(frontend).await?)?;
     admin::execute(frontend, Command::Trust(TrustCommand::RequestChange)).await
 }

@@ -18,7 +18,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
-use http::request::Parts;
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use http_body::Frame;
 use http_body_util::StreamBody;
@@ -32,11 +31,16 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::error::{Refused, sentence};
+use super::content::{EventStream, Served};
 use super::kv::{Change, found};
 use super::page::{self, Scope};
+use super::parameter::{FROM, KEYSPACE, PREFIX, PREVIOUS, RANGE_END, in_header, query};
+use super::permission::Needs;
+use super::request::Head;
 use super::request::{Query, Tags};
-use crate::pages::{json_response, streamed, to_json};
+use super::route::routes;
+use crate::pages::{json_response, streamed};
+use crate::refusal::{Code, Refused, sentence};
 use crate::service::{CallOutcome, Services};
 use quorate_etcd::rpc::Rpc;
 use quorate_frontend::auth::Action;
@@ -48,6 +52,32 @@ pub(super) const HEARTBEAT: Duration = Duration::from_secs(15);
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) static LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+
+routes! {
+    |services, name, head, body|
+
+    /// Hear of each change.
+    ///
+    /// Server-sent events, one for each change, once and in order. `data` is the key as JSON with a `type`, `put` or `delete`; `id` is the
+    /// revision, and clients that connect again name the last one by themselves. An event of the type `error` is the last one of a stream, and
+    /// says why and what to do. When what is asked for is forgotten the answer is 410, and browsers do not ask again.
+    watch: GET "/v1/watch" -> EventStream {
+        needs: Needs::Login,
+        run: watch(services, head),
+        parameters: &[
+            PREFIX,
+            KEYSPACE,
+            query("key", "One key, in place of `prefix`."),
+            FROM,
+            RANGE_END,
+            PREVIOUS,
+            query("after", "From the first change after this revision on; by default from now on.").at_least(0).example("1"),
+            in_header("last-event-id", "The same; it counts more.").number(),
+        ],
+        answer_examples: &["data: {\"type\":\"put\",\"key\":\"greeting\",\"value\":\"hello\","],
+        statuses: &[(410, "What happened after that revision is forgotten: read the keys again, and watch after the `revision` of that answer.")],
+    }
+}
 
 type Request = Result<WatchRequest, Error>;
 
@@ -161,8 +191,8 @@ fn reason(end: &WatchEnd) -> String {
 }
 
 /// Streams the changes of a key, or of the keys of a prefix or a range, until the client disconnects.
-pub(super) async fn watch(services: &Services, head: &Parts) -> Result<Response<Body>, Refused> {
-    let query = Query::of(head, &["key", "prefix", "keyspace", "from", "range_end", "after", "previous"])?;
+async fn watch(services: &Services, head: &Head) -> Served<EventStream> {
+    let query = Query::of(head)?;
     let prev_kv = query.flag("previous")?;
     let after = match Tags::of(&head.headers, &LAST_EVENT_ID)? {
         Some(Tags::Of(tags)) => {
@@ -177,7 +207,7 @@ pub(super) async fn watch(services: &Services, head: &Parts) -> Result<Response<
     if let Some(after) = after
         && let Some(now) = present_if_behind(services, &spec.routed_span(), after).await?
     {
-        return Ok(compacted(now));
+        return Ok(compacted(now).into());
     }
     let start = after.map(|after| Revision(after.0.saturating_add(1)));
     let mut watcher = Watcher::open(services, WatchSpec { start, prev_kv, ..spec }).await?;
@@ -185,7 +215,7 @@ pub(super) async fn watch(services: &Services, head: &Parts) -> Result<Response<
     if after.is_some() {
         watcher.request_progress(); // so that the first message comes at once
         match timeout(FIRST_MESSAGE_TIMEOUT, watcher.next()).await.ok().transpose()? {
-            Some(WatchAnswer { end: Some(WatchEnd::Compacted(revision)), .. }) => return Ok(compacted(revision)),
+            Some(WatchAnswer { end: Some(WatchEnd::Compacted(revision)), .. }) => return Ok(compacted(revision).into()),
             Some(WatchAnswer { end: Some(end), .. }) => return Err(Refused::unavailable(reason(&end))),
             Some(answer) => first.push(encode(answer, watcher.only.clone()).await?),
             None => {}
@@ -193,7 +223,7 @@ pub(super) async fn watch(services: &Services, head: &Parts) -> Result<Response<
     }
     let mut heartbeat = interval(services.frontend().limits.progress_interval.min(HEARTBEAT));
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    Ok(event_stream(services, stream::iter(first).chain(stream::unfold(Some((watcher, heartbeat)), next_text))))
+    Ok(event_stream(services, stream::iter(first).chain(stream::unfold(Some((watcher, heartbeat)), next_text))).into())
 }
 
 /// An answer that consists of server-sent events. When the node is told to stop, it ends without an event `error`, so that
@@ -290,7 +320,7 @@ fn events(answer: &WatchAnswer, only: Option<&OneKeyspace>) -> String {
     while let Some(event) = events.next() {
         let revision = event.kv.mod_revision;
         let is_last = events.peek().is_none_or(|next| next.kv.mod_revision != revision);
-        let change = to_json(&Change::of(event));
+        let change = crate::pages::to_json(&Change::of(event));
         let id = if is_last { format!("id: {}\n", revision.0) } else { String::new() };
         write!(text, "{id}data: {change}\n\n").expect("a String takes all");
     }
@@ -302,9 +332,9 @@ fn error(ended: Result<WatchAnswer, Refused>) -> String {
     let body = match ended {
         Ok(WatchAnswer { end: Some(WatchEnd::Compacted(revision)), .. }) => gone(revision),
         Ok(WatchAnswer { end, .. }) => {
-            serde_json::json!({ "error": reason(end.as_ref().unwrap_or(&WatchEnd::Cancelled)) })
+            Refused::unavailable(reason(end.as_ref().unwrap_or(&WatchEnd::Cancelled))).json_with(serde_json::json!({}))
         }
-        Err(Refused(_, why)) => serde_json::json!({ "error": why }),
+        Err(refused) => refused.json_with(serde_json::json!({})),
     };
     format!("event: error\ndata: {body}\n\n")
 }
@@ -314,5 +344,5 @@ fn gone(Revision(revision): Revision) -> Value {
         "what happened before revision {revision} is forgotten: read the keys again (`GET /v1/kv?prefix=...`), then watch after the revision \
          of that answer"
     );
-    serde_json::json!({ "compacted": revision, "error": why })
+    Refused(Code::Compacted, why).json_with(serde_json::json!({ "compacted": revision }))
 }

@@ -16,6 +16,7 @@ use std::sync::{Arc, LazyLock};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quorate_model::NodeId;
 use quorate_tls::{Acceptor, Certificate, Connector, Stream, host_of};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle};
@@ -50,7 +51,7 @@ pub fn node_uri(cluster: &str, node: NodeId) -> String {
 }
 
 /// The steps from plain TCP to TLS. Nodes that are one step apart work together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum TlsMode {
     /// Accept both, and dial without TLS.

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use quorate_timing::duration;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{PasswordHash, Rules};
@@ -108,10 +109,10 @@ impl Service {
 }
 
 /// How many requests, connections or flows each client may begin.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "a table like { rate = \"10/s\", burst = 20 }")]
 pub struct RateLimit {
-    /// How many in the long run.
+    /// How many in the long run, like `"10/s"`.
     pub rate: Rate,
     /// How many at once, after a pause. Default: the count of `rate`.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -171,7 +172,7 @@ impl fmt::Display for Rate {
 as_text!(Rate);
 
 /// Asks for a name and a password. Source: RFC 7617.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct BasicAuth {
     /// The name under which a browser keeps the password. Default: `restricted`.
@@ -207,7 +208,7 @@ impl BasicAuth {
 }
 
 /// Asks another service whether a request may pass.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ForwardAuth {
     /// The service whose targets decide.

@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Matched, Template, UrlTemplate};
@@ -15,7 +16,7 @@ const HTTPS_PORT: u16 = 443;
 const FOUND: u16 = 302;
 
 /// Whether a client that came without TLS is sent to HTTPS.
-#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug, JsonSchema)]
 #[serde(try_from = "WrittenHttps", into = "WrittenHttps")]
 pub enum HttpsRedirect {
     /// A port, or `true` for 443.
@@ -24,8 +25,9 @@ pub enum HttpsRedirect {
     Off,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(untagged, expecting = "write true, false, or the port of HTTPS")]
+#[schemars(inline)]
 enum WrittenHttps {
     Flag(bool),
     Port(u16),
@@ -55,7 +57,7 @@ impl From<HttpsRedirect> for WrittenHttps {
 }
 
 /// `"URL"`, or `{ to = "URL", status = 308 }`.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, JsonSchema)]
 #[serde(try_from = "WrittenRedirect", into = "WrittenRedirect")]
 pub struct Redirect {
     /// A URL, or a path on the same host.
@@ -64,8 +66,9 @@ pub struct Redirect {
     pub status: u16,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(untagged, deny_unknown_fields, expecting = "write a URL in quotes, or { to = \"URL\", status = 301 }")]
+#[schemars(inline)]
 enum WrittenRedirect {
     Url(String),
     Table { to: String, status: Option<u16> },
@@ -101,7 +104,7 @@ impl From<Redirect> for WrittenRedirect {
 }
 
 /// A fixed response.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table like { status = 200, body = \"ok\" }")]
 pub struct Answer {
     /// From 200 to 599. Default: 200.
@@ -139,7 +142,7 @@ impl Answer {
 }
 
 /// The body of an error.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default, JsonSchema)]
 #[serde(default, deny_unknown_fields, expecting = "a table like { file = \"sorry.html\" } or { body = \"TEXT\" }")]
 pub struct ErrorPage {
     /// The body, without variables.

@@ -1,5 +1,6 @@
 //! The settings of compression.
 
+use schemars::JsonSchema;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -18,7 +19,7 @@ pub enum Compress {
 }
 
 /// Which responses are compressed, and how.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Compression {
     /// The encodings, best first. Default: zstd, br, gzip.
@@ -70,6 +71,8 @@ fn is_type_pattern(pattern: &str) -> bool {
         None => pattern == "*" || pattern.strip_prefix("*+").is_some_and(is_name),
     }
 }
+
+quorate_schema::written_as!(Compress, quorate_schema::Either<bool, Compression>);
 
 impl Serialize for Compress {
     fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Matched, Piece, Template, UrlTemplate};
@@ -12,7 +13,7 @@ const HEADERS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 256;
 
 /// What becomes of a header.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, JsonSchema)]
 #[serde(try_from = "Written", into = "Written")]
 pub enum HeaderRule {
     /// `"VALUE"`: it has this value and no other.
@@ -23,9 +24,10 @@ pub enum HeaderRule {
     Remove,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(untagged, deny_unknown_fields)]
 #[serde(expecting = "write a header's value in quotes, false to remove it, or { add = \"VALUE\" }")]
+#[schemars(inline)]
 enum Written {
     Value(String),
     Flag(bool),

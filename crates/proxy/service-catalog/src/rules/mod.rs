@@ -14,6 +14,7 @@ mod url;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::access::{BasicAuth, ForwardAuth, Guard, Rate, RateLimit};
@@ -28,19 +29,19 @@ use crate::Network;
 use crate::text::is_default;
 
 /// The rules of a service or a route.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Debug, Default)]
+#[derive(Serialize, Deserialize, Clone, PartialEq, Debug, Default, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Rules {
-    /// Sends a client that came without TLS to the same URL with `https`.
+    /// Sends a client that came without TLS to the same URL with `https`: `true`, the port of HTTPS, or `false`.
     #[serde(skip_serializing_if = "is_default")]
     pub redirect_to_https: Option<HttpsRedirect>,
-    /// If set, only clients from these networks pass.
+    /// If set, only clients from these networks pass, like `"10.0.0.0/8"`. See [Access control](../proxy/access.md). Also for TCP and UDP.
     #[serde(skip_serializing_if = "is_default")]
     pub allow: Option<Vec<Network>>,
     /// Clients from these networks do not pass.
     #[serde(skip_serializing_if = "is_default")]
     pub deny: Vec<Network>,
-    /// How often a client may come.
+    /// How often a client may come. Also for TCP and UDP, by `client`.
     #[serde(skip_serializing_if = "is_default")]
     pub rate_limit: Option<RateLimit>,
     /// Asks for a name and a password.
@@ -52,10 +53,10 @@ pub struct Rules {
     /// On a route: the guards of its own service that its requests need not pass.
     #[serde(skip_serializing_if = "is_default")]
     pub skip: Vec<Guard>,
-    /// The largest body of a request.
+    /// The largest body of a request, like `"10MiB"`, or `false` for no limit.
     #[serde(skip_serializing_if = "is_default")]
     pub body_max: Option<BodyLimit>,
-    /// Sends the client elsewhere, instead of asking a target.
+    /// Sends the client to a URL, or `{ to, status }`, instead of asking a target. The default status is 302.
     #[serde(skip_serializing_if = "is_default")]
     pub redirect: Option<Redirect>,
     /// A fixed response, instead of asking a target.
@@ -64,16 +65,16 @@ pub struct Rules {
     /// The path that the target gets.
     #[serde(skip_serializing_if = "is_default")]
     pub rewrite: Option<Template>,
-    /// Changes of the headers that the target gets.
+    /// Changes the headers that the target gets: for each name a value, `{ add = VALUE }`, or `false` to remove it.
     #[serde(skip_serializing_if = "is_default")]
     pub request_headers: BTreeMap<String, HeaderRule>,
     /// Changes of the headers that the client gets.
     #[serde(skip_serializing_if = "is_default")]
     pub response_headers: BTreeMap<String, HeaderRule>,
-    /// What the client is shown instead of the proxy's line of text.
+    /// For a status, `4xx` or `5xx`: what the client is shown instead of the proxy's line of text.
     #[serde(skip_serializing_if = "is_default")]
     pub error_pages: BTreeMap<Statuses, ErrorPage>,
-    /// Compresses the responses of targets.
+    /// [Compresses](../proxy/compression.md) the responses of targets.
     #[serde(skip_serializing_if = "is_default")]
     pub compress: Option<Compress>,
 }

@@ -1,5 +1,6 @@
 //! The limit on the body of a request.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The largest first, so that a size is written in the largest unit that divides it.
@@ -14,7 +15,7 @@ const UNITS: [(&str, u64); 7] = [
 ];
 
 /// How large the body of a request may be.
-#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug, JsonSchema)]
 #[serde(try_from = "Written", into = "Written")]
 pub enum BodyLimit {
     /// `"10MiB"`, or a number of bytes.
@@ -23,8 +24,9 @@ pub enum BodyLimit {
     Unlimited,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(untagged, expecting = "write a size like \"10MiB\", or false for no limit")]
+#[schemars(inline)]
 enum Written {
     Text(String),
     Number(u64),

@@ -15,6 +15,7 @@ mod proxy;
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -346,20 +347,22 @@ impl Mirror {
 }
 
 /// The answer to `GET /v1/services`.
-#[derive(Serialize, Deserialize, Debug)]
+#[derive(Serialize, Deserialize, Debug, JsonSchema)]
 pub struct ServiceList {
     /// All services, by name.
     pub services: Vec<ServiceRow>,
 }
 
 /// A service in an answer of `/v1/services`.
-#[derive(Serialize, Deserialize, Clone, Debug)]
+#[derive(Serialize, Deserialize, Clone, Debug, JsonSchema)]
 pub struct ServiceRow {
     /// Its name.
     pub name: String,
     /// The revision of its settings.
     pub revision: u64,
-    /// A [`Service`] without targets. Plain JSON, so that a client of an earlier release can show it.
+    /// A [`Service`] without targets. Defaults are left out.
+    // Plain JSON, so that a client of an earlier release can show it.
+    #[schemars(with = "Service")]
     pub settings: Value,
     /// Its targets, by address.
     pub targets: Vec<TargetRow>,
@@ -372,7 +375,7 @@ pub struct ServiceRow {
 }
 
 /// A target in an answer of `/v1/services`.
-#[derive(Serialize, Deserialize, Clone, Debug)]
+#[derive(Serialize, Deserialize, Clone, Debug, JsonSchema)]
 pub struct TargetRow {
     /// See [`Target::address`].
     pub address: String,
@@ -386,7 +389,7 @@ pub struct TargetRow {
     pub connections_max: Option<u32>,
     /// See [`Target::draining`].
     pub draining: bool,
-    /// See [`Target::backup`].
+    /// Whether it is used only while the other targets of its group cannot be.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub backup: bool,
     /// See [`Target::health_port`].
@@ -400,7 +403,8 @@ pub struct TargetRow {
 }
 
 /// The answer to a change.
-#[derive(Serialize, Deserialize, Debug)]
+#[derive(Serialize, Deserialize, Debug, JsonSchema)]
+#[schemars(rename = "ServiceChanged")]
 pub struct Changed {
     /// The revision of the change.
     pub revision: u64,

@@ -8,8 +8,8 @@ use anyhow::Context;
 use http::Method;
 use quorate_cluster_client::{Cluster, Credentials};
 use quorate_gateway::v1::{
-    CHAINS_PATH, CanLose, ChainList, ChainReport, Chains, Condition, Copies, Head, KEYSPACES_PATH, KeyspaceList,
-    Length, MemberReport, OwnRows, STATUS_PATH,
+    CHAINS_PATH, CanLose, ChainList, ChainReport, Chains, Condition, Copies, KEYSPACES_PATH, KeyspaceList, Length,
+    MemberReport, NewHead, OwnRows, STATUS_PATH,
 };
 use serde::Serialize;
 
@@ -101,7 +101,7 @@ pub async fn chain(remote: &Remote, command: ChainCommand) -> anyhow::Result<()>
         }
         ChainCommand::Lead { node, keyspace } => {
             let done = format!("node {node} is the head of the chain of keyspace {keyspace}");
-            change(remote, &keyspace, "head", &Head { node }, &done).await
+            change(remote, &keyspace, "head", &NewHead { node }, &done).await
         }
     }
 }

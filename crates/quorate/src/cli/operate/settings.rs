@@ -4,7 +4,7 @@ use http::Method;
 use quorate_client::api::encoded;
 use quorate_control::settings::Setting;
 use quorate_gateway::v1::{NewValue, SETTINGS_PATH};
-use quorate_node::config::settings::{NAMES, name};
+use quorate_node::config::settings::{SETTINGS, name};
 use quorate_node::settings::{Overview, Used};
 use serde_json::Value;
 
@@ -39,7 +39,7 @@ pub enum SettingsCommand {
 #[derive(clap::Args, Debug)]
 pub struct KeyArgs {
     /// The setting.
-    #[arg(value_parser = NAMES.map(|(_, name)| name))]
+    #[arg(value_parser = SETTINGS.map(|declared| declared.name))]
     name: String,
     /// Only for this keyspace.
     #[arg(long, value_name = "NAME")]

@@ -8,7 +8,7 @@ use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use quorate_diagram::{Diagram, WINDOW_STEPS};
 use quorate_events::Severity;
-use quorate_gateway::v1::{Awaited, RequestList, TRACES_PATH, TraceList, TraceRow, TraceState, TraceWish};
+use quorate_gateway::v1::{Awaited, NewTrace, RequestList, TRACES_PATH, TraceList, TraceRow, TraceState};
 use quorate_timing::duration;
 use quorate_traces::{EXCERPT_STEPS_MAX, Excerpt, Relation, duration_text};
 use tokio::signal::unix::{SignalKind, signal};
@@ -154,7 +154,7 @@ pub async fn relation(remote: &Remote, id: &str, first: usize, second: usize) ->
 
 async fn record(remote: &Remote, args: RecordArgs) -> anyhow::Result<()> {
     let until = args.until_event.map(|kind| Awaited { kind, severity: args.severity });
-    let wish = TraceWish { duration: Some(duration::format(args.duration)), until };
+    let wish = NewTrace { duration: Some(duration::format(args.duration)), until };
     let body = serde_json::to_vec(&wish)?;
     let begun: TraceRow = remote.http_once(Method::POST, TRACES_PATH, body.into()).await?;
     let doing = format!("trace {} is {}", begun.id, state_text(begun.state));

@@ -6,7 +6,7 @@ use std::io::IsTerminal as _;
 use anyhow::ensure;
 use http::Method;
 use quorate_gateway::v1::{
-    CHAINS_PATH, ChainList, KEYSPACES_PATH, KeyspaceList, KeyspaceRow, KeyspaceWish, Places, Revision, STATUS_PATH,
+    CHAINS_PATH, ChainList, KEYSPACES_PATH, KeyspaceList, KeyspaceOptions, KeyspaceRow, Places, Revision, STATUS_PATH,
     Shards,
 };
 use serde_json::{Value, json};
@@ -173,7 +173,7 @@ pub async fn keyspace(remote: &Remote, command: KeyspaceCommand) -> anyhow::Resu
 }
 
 async fn create(remote: &Remote, args: CreateArgs) -> anyhow::Result<()> {
-    let wish = KeyspaceWish {
+    let wish = KeyspaceOptions {
         name: args.name,
         prefix: args.prefix,
         replication: args.replication,
@@ -185,7 +185,7 @@ async fn create(remote: &Remote, args: CreateArgs) -> anyhow::Result<()> {
         write_quorum: args.write_quorum,
         hide_existing: args.hide_existing,
     };
-    let KeyspaceWish { name, prefix, .. } = &wish;
+    let KeyspaceOptions { name, prefix, .. } = &wish;
     let done: Value = remote.http(Method::POST, KEYSPACES_PATH, Some(&wish)).await?;
     let mut line = if done["ready"] == true {
         format!("keys that begin with {prefix} are in keyspace {name} now")

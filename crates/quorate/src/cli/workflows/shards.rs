@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use http::Method;
-use quorate_gateway::v1::{ShardWish, WORKFLOW_SHARDS_PATH};
+use quorate_gateway::v1::{ShardCount, WORKFLOW_SHARDS_PATH};
 use quorate_workflow_host::ShardList;
 
 use crate::cli::shared::{Line, Remote, Table, left, right};
@@ -28,7 +28,7 @@ pub(super) async fn reshard(remote: &Remote, shards: Option<u32>) -> anyhow::Res
     // A cluster that does not answer at all is reported after the usual time.
     remote.http_get::<ShardList>(WORKFLOW_SHARDS_PATH).await?;
     let remote = Remote { timeout: remote.timeout + FOUNDING_TIME_MAX, ..remote.clone() };
-    let list: ShardList = remote.http(Method::POST, WORKFLOW_SHARDS_PATH, Some(&ShardWish { shards })).await?;
+    let list: ShardList = remote.http(Method::POST, WORKFLOW_SHARDS_PATH, Some(&ShardCount { shards })).await?;
     remote.output.print(&list, || lines(&list))
 }
 

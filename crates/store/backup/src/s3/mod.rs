@@ -23,6 +23,7 @@ use http::{HeaderMap, Method, Uri};
 use quorate_model::hash::{hashed, plain};
 use quorate_sigv4::{self as sigv4, encode};
 use quorate_tls::{ClientOptions, Connector};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use call::{Call, Patience};
@@ -35,7 +36,7 @@ const PARTS_MAX: u64 = 10_000;
 const PAGES_MAX: usize = 1_000;
 
 /// The table `[backup.s3]` of the configuration. Each setting has a variable of the environment as its default.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct S3Config {
     /// `https://HOST[:PORT]` or `http://HOST[:PORT]`; `AWS_ENDPOINT_URL`.

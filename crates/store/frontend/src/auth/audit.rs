@@ -17,6 +17,7 @@ use quorate_control::auth::{Change, Grant, KeyRange};
 use quorate_kv::Span;
 use quorate_node::folder;
 use quorate_runtime::clock;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -31,8 +32,9 @@ const FILE_BYTES_MAX: u64 = 32 << 20;
 const SHOWN_BYTES_MAX: usize = 256;
 
 /// What a line of the audit log is about.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(rename = "AuditEvent")]
 pub enum Event {
     /// A request lacked credentials or a permission.
     Refusal,

@@ -8,6 +8,7 @@ use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::PathBuf;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Auth;
@@ -18,7 +19,7 @@ const BLOCK_BYTES: u64 = 64 << 10;
 const BLOCKS_MAX: usize = 64;
 
 /// A line of the audit log.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AuditEntry {
     /// When it was written, in milliseconds since 1970.
     pub time_ms: u64,

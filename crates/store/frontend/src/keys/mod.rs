@@ -71,7 +71,7 @@ impl Keys {
     async fn delete_in_one(&self, call: &Call, delete: Delete) -> Result<Deleted, Error> {
         let (revision, done, permit) = self.router.change(call, &Command::Delete(delete)).await?;
         let (count, previous) = typed(done)?;
-        Ok((revision, count, previous, permit))
+        Ok(Deleted { revision, count, previous, permit })
     }
 
     /// Runs a transaction: reads and writes several keys at one revision. If the transaction writes nothing,

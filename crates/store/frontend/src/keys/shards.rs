@@ -157,12 +157,12 @@ async fn delete_once(keys: &Keys, call: &Call, delete: &Delete) -> Result<Delete
     for chunk in found.kvs.chunks(DELETIONS_MAX) {
         let one = |key: &Bytes| Delete { span: Span::Key(key.clone()), prev_kv: delete.prev_kv };
         for done in join_all(chunk.iter().map(|kv| keys.delete_in_one(call, one(&kv.key)))).await {
-            let (_, count, prev, _) = done?;
-            deleted += count;
-            prev_kvs.extend(prev);
+            let done = done?;
+            deleted += done.count;
+            prev_kvs.extend(done.previous);
         }
     }
-    Ok((Revision(0), deleted, prev_kvs, permit))
+    Ok(Deleted { revision: Revision(0), count: deleted, previous: prev_kvs, permit })
 }
 
 /// The request to each shard. If the answer is sorted by value, the shards must send the values even if the client

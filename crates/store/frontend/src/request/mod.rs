@@ -43,10 +43,11 @@ pub use of_nodes::{BranchRequest, InternalRequest};
 pub(crate) use of_nodes::{LeaseCheck, Right};
 pub(crate) use queues::by_lock;
 pub use queues::{LockQueue, LockQueues};
-pub(crate) use reply::{Deleted, Outline, Written, is_txn_slow_to_encode, kvs_bytes, txn_bytes};
+pub use reply::Deleted;
 pub use reply::{
     Granted, LeaderEvent, Pages, RangeReply, Reply, StreamedRange, TxnReply, WholeRange, are_slow_to_encode,
 };
+pub(crate) use reply::{Outline, Written, is_txn_slow_to_encode, kvs_bytes, txn_bytes};
 pub use typed::{Fits, typed};
 pub(crate) use typed::{Locked, expected};
 pub use versions::{VersionsFound, VersionsReply, VersionsRequest};

@@ -109,8 +109,18 @@ pub struct TxnReply {
 /// The store's revision after a write, the result of the write, and the memory that is reserved for the result.
 pub type Written<T> = (Revision, T, Option<MemoryPermit>);
 
-/// The same for a deletion, whose result is the number of keys and their previous versions.
-pub type Deleted = (Revision, u64, Vec<KeyValue>, Option<MemoryPermit>);
+/// What a deletion has done.
+#[derive(Debug)]
+pub struct Deleted {
+    /// The store's revision afterwards; 0 if the keys were in several shards.
+    pub revision: Revision,
+    /// How many keys it has deleted.
+    pub count: u64,
+    /// Those keys as they were, if the request has asked for them.
+    pub previous: Vec<KeyValue>,
+    /// The memory that is reserved for them.
+    pub permit: Option<MemoryPermit>,
+}
 
 /// The store's revision, the granted lease, and its term in milliseconds.
 pub type Granted = (Revision, LeaseId, i64);

@@ -15,6 +15,7 @@ use quorate_metrics::Page;
 use quorate_node::config::BackupConfig;
 use quorate_runtime::clock;
 use quorate_timing::Backoff;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
@@ -33,7 +34,7 @@ const FIRST_STAGGER_MAX: Duration = Duration::from_secs(5);
 static LISTINGS: Semaphore = Semaphore::const_new(2);
 
 /// A node's schedule, and how its backups have gone since it started.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ScheduleStatus {
     /// The folder, or the bucket with the prefix.
     pub to: String,
@@ -60,7 +61,7 @@ pub struct ScheduleStatus {
 }
 
 /// An attempt that failed. Times are in milliseconds since 1970.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct FailedBackup {
     /// When it failed.
     pub time_ms: u64,

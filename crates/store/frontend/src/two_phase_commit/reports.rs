@@ -16,6 +16,7 @@ use bytes::Bytes;
 use quorate_events::{self as events, Notice};
 use quorate_kv::prepared::Commit;
 use quorate_model::Wire as _;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -27,8 +28,9 @@ use crate::error::{Error, Pending};
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A branch that needs a person.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "BranchInDoubt")]
 pub struct Report {
     /// The name of its run, a colon, and its number in the run or `k` and the number of its keyspace, or a word.
     pub id: String,
@@ -66,8 +68,9 @@ pub struct Report {
 }
 
 /// What is wrong with a branch.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "BranchState")]
 pub enum Trouble {
     /// It is prepared, and this cluster cannot know its decision.
     Undecided,

@@ -4,10 +4,11 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use quorate_timing::duration;
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// What a retention counts.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, clap::ValueEnum)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, clap::ValueEnum, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum AutoCompactionMode {
     /// Time.
@@ -30,7 +31,7 @@ pub enum AutoCompaction {
 }
 
 /// The settings of one keyspace, or of all.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, clap::Args)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, clap::Args, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct KeyspaceConfig {
     /// What the retention of old versions counts: time, which is the default, or revisions.
@@ -40,6 +41,7 @@ pub struct KeyspaceConfig {
     /// kept until somebody compacts.
     #[arg(long, value_name = "RETENTION")]
     #[serde(default, deserialize_with = "text_or_number")]
+    #[schemars(with = "Option<quorate_schema::Quantity>")]
     pub auto_compaction_retention: Option<String>,
 }
 

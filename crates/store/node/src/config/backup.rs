@@ -6,24 +6,26 @@ use std::path::PathBuf;
 
 use quorate_backup::{Destination, S3Config};
 use quorate_timing::duration::in_milliseconds;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::folder::expand_home;
 
 /// See the module.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct BackupConfig {
-    /// A folder, or `s3://BUCKET/PREFIX`. By default there are no scheduled backups.
+    /// A folder, or `s3://BUCKET/PREFIX`. Default: no scheduled backups.
     pub to: Option<PathBuf>,
-    /// The time between two backups, at least a second. Default: one hour.
+    /// The time between two backups, at least a second. Default: `"1h"`.
     #[serde(deserialize_with = "in_milliseconds")]
+    #[schemars(with = "quorate_schema::Quantity")]
     pub interval_ms: u64,
-    /// How many backups are kept. Default: 24.
+    /// How many backups of this cluster stay; older ones are removed after a new one is complete. Default: 24.
     pub keep: NonZeroUsize,
-    /// The names of keyspaces whose keys are left out.
+    /// Names of keyspaces to leave out. Default: none.
     pub without: Vec<String>,
-    /// The folder in which this node assembles any snapshot; by default its data folder.
+    /// An existing folder in which the node assembles any snapshot. Default: the data folder.
     pub staging: Option<PathBuf>,
     /// How to reach S3.
     pub s3: S3Config,

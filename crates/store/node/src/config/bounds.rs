@@ -4,47 +4,64 @@ use std::time::Duration;
 
 use quorate_model::NodeId;
 use quorate_timing::duration::in_milliseconds;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The bounds of a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Bounds {
-    /// The size of the store from which on the node refuses writes, in bytes; 0 is no bound.
+    /// Size of the store from which puts are refused; `0` is no bound. Default: 0.
     #[serde(deserialize_with = "quorate_timing::size::in_bytes")]
+    #[schemars(with = "quorate_schema::Quantity")]
     pub quota_bytes: u64,
-    /// The size of the log, in bytes. Near it the node refuses writes until the log has freed itself.
+    /// Size of the log near which writes are refused until it has been cut. Default: 1073741824 (1 GiB).
     #[serde(deserialize_with = "quorate_timing::size::in_bytes")]
+    #[schemars(with = "quorate_schema::Quantity")]
     pub log_bytes: u64,
-    /// The growth of the log after which the store is checkpointed at the latest, in bytes. After a checkpoint the log can be cut.
+    /// Growth of the log after which the store is written to disk at the latest, and the log is cut; at most three eighths of `log_bytes`; a
+    /// quarter of it for the keyspaces of workflows. Default: 33554432 (32 MiB).
     #[serde(deserialize_with = "quorate_timing::size::in_bytes")]
+    #[schemars(with = "quorate_schema::Quantity")]
     pub checkpoint_bytes: u64,
-    /// The memory for all keyspaces together, in bytes. By default it follows the machine or control group.
+    /// The [budget](../operate/sizing.md#memory) of all keyspaces together; at least 16 MiB. Default: a sixteenth of the node's memory, from 64
+    /// to 512 MiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(deserialize_with = "quorate_timing::size::in_bytes")]
+    #[schemars(with = "Option<quorate_schema::Quantity>")]
     pub memory_bytes: Option<u64>,
-    /// The memory in which all stores together may cache what they have read, in bytes. By default a part of `memory_bytes`.
+    /// Memory for what was read from all stores; 0 turns the cache off. Default: an eighth of `memory_bytes`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(deserialize_with = "quorate_timing::size::in_bytes")]
+    #[schemars(with = "Option<quorate_schema::Quantity>")]
     pub cache_bytes: Option<u64>,
-    /// How long a request may wait for its answer before its outcome is called unknown, in milliseconds.
+    /// After this a request's outcome is called unknown. Default: 7000.
     #[serde(deserialize_with = "in_milliseconds", alias = "patience_ms")]
+    #[schemars(with = "quorate_schema::Quantity")]
     pub request_timeout_ms: u64,
-    /// How often watchers that ask for progress hear the store's revision, in milliseconds.
+    /// How often watchers that asked for it hear of the present revision. Default: 600000 (10 minutes).
     #[serde(deserialize_with = "in_milliseconds")]
+    #[schemars(with = "quorate_schema::Quantity")]
     pub progress_ms: u64,
-    /// How long the answer to a command with an operation id is remembered at least, in milliseconds.
+    /// The least time for which the answer to a write with an [operation id](../store/clients.md#safe-retries) is remembered. Default: 300000
+    /// (5 minutes).
     #[serde(deserialize_with = "in_milliseconds", alias = "operation_ids_ms")]
+    #[schemars(with = "quorate_schema::Quantity")]
     pub idempotency_ttl_ms: u64,
-    /// How often the members of a keyspace compare their data, in milliseconds; 0 is never.
+    /// How often the members of a keyspace [compare](../operate/recovery.md#members-that-hold-different-data) what they hold; `0` is never.
+    /// Default: 3600000 (1 hour).
     #[serde(deserialize_with = "in_milliseconds")]
+    #[schemars(with = "quorate_schema::Quantity")]
     pub compare_ms: u64,
-    /// For how long a member of a chain must be silent at least before it is removed, in milliseconds. It always has its lease's term.
+    /// The least time for which a member of a chain must be [silent](../internals/failure-detection.md) before it is removed; 2000 at most.
+    /// Raise it if your machines pause now and then: fewer members are removed by mistake, and writes wait longer after a crash. Default: 0
+    /// (the lease, 150 ms).
     #[serde(deserialize_with = "in_milliseconds")]
+    #[schemars(with = "quorate_schema::Quantity")]
     pub failover_min_ms: u64,
-    /// Whether the leader of a log by consensus asks a majority before it answers reads, instead of relying on a lease, and so on clocks.
+    /// Leaders of `consensus` keyspaces ask a majority for each read, and do not rely on clocks. Default: false.
     pub read_rounds: bool,
-    /// The number of threads that serve clients; 0 is half the cores, at least 1.
+    /// Threads that serve clients; `0` is half the cores; at most 1024. Default: 0.
     pub gateway_threads: usize,
 }
 

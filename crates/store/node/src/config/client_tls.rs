@@ -4,35 +4,37 @@ use std::path::PathBuf;
 
 use clap::builder::BoolishValueParser;
 use quorate_tls::Policy;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 const HEADING: &str = "TLS for clients";
 
 /// The settings of TLS for clients. By default there is none.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::Args)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::Args, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClientTlsConfig {
     /// The node's certificate in PEM, followed by any intermediate CAs. All files are read again when they change.
     #[arg(long, env = "ETCD_CERT_FILE", value_name = "FILE", help_heading = HEADING)]
     pub cert_file: Option<PathBuf>,
-    /// The private key of the node's certificate.
+    /// The private key of the node's certificate, without a passphrase.
     #[arg(long, env = "ETCD_KEY_FILE", value_name = "FILE", help_heading = HEADING)]
     pub key_file: Option<PathBuf>,
-    /// Accept only clients with a certificate from a CA in this file.
+    /// Accept only clients with a certificate from a CA in this file, or with one that is itself in it.
     #[arg(long, env = "ETCD_TRUSTED_CA_FILE", value_name = "FILE", help_heading = HEADING)]
     pub trusted_ca_file: Option<PathBuf>,
     /// Take the common name of a client's certificate as its user.
     #[arg(long, env = "ETCD_CLIENT_CERT_AUTH", value_name = "BOOL", help_heading = HEADING, hide_possible_values = true)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = BoolishValueParser::new())]
     pub client_cert_auth: Option<bool>,
-    /// Refuse the certificates in this revocation list, in PEM or DER.
+    /// Refuse the certificates in this revocation list, in PEM or DER. Its date and signature are not checked.
     #[arg(long = "client-crl-file", env = "ETCD_CLIENT_CRL_FILE", value_name = "FILE", help_heading = HEADING)]
     pub crl_file: Option<PathBuf>,
     /// Accept only client certificates that are valid for one of these hosts.
     #[arg(long = "client-cert-allowed-hostname", env = "ETCD_CLIENT_CERT_ALLOWED_HOSTNAME", value_name = "HOSTS")]
     #[arg(value_delimiter = ',', help_heading = HEADING)]
     pub allowed_hostnames: Option<Vec<String>>,
-    /// If no certificate is named, make a self-signed one in the data folder.
+    /// If no certificate is named, make fixtures/client/cert.pem in the data folder, self-signed for ten years. Clients can take it as their
+    /// CA.
     #[arg(long, env = "ETCD_AUTO_TLS", value_name = "BOOL", help_heading = HEADING, hide_possible_values = true)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = BoolishValueParser::new())]
     pub auto_tls: Option<bool>,
@@ -40,7 +42,7 @@ pub struct ClientTlsConfig {
     #[arg(long = "client-allow-plain", value_name = "BOOL", help_heading = HEADING, hide_possible_values = true)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = BoolishValueParser::new())]
     pub allow_plain: Option<bool>,
-    /// The cipher suites of TLS 1.2, by Go's names.
+    /// The cipher suites of TLS 1.2, by Go's names: only ECDHE with AES-GCM or ChaCha20.
     #[arg(long, env = "ETCD_CIPHER_SUITES", value_name = "NAMES", value_delimiter = ',', help_heading = HEADING)]
     pub cipher_suites: Option<Vec<String>>,
     /// The oldest allowed version: TLS1.2 (default) or TLS1.3.

@@ -2,12 +2,13 @@
 
 use quorate_control::swami::Replication;
 use quorate_model::Feature;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Config;
 
 /// The kinds that the default keyspace can have.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum DefaultKeyspace {
     /// A write is on the disks of all members, and each member answers reads by itself.

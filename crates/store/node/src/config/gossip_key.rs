@@ -55,6 +55,8 @@ impl Serialize for GossipKey {
     }
 }
 
+quorate_schema::written_as!(GossipKey, String);
+
 impl<'de> Deserialize<'de> for GossipKey {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;

@@ -37,6 +37,7 @@ use quorate_model::NodeId;
 use quorate_protocols::gossip::ZONE_BYTES_MAX;
 use quorate_runtime::datagram::KEYS_LEN_MAX;
 use quorate_runtime::wal::Identity;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use auth::AuthConfig;
@@ -65,52 +66,55 @@ const GATEWAY_THREADS_MAX: usize = 1_024;
 const MEMORY_BYTES_MIN: u64 = 16 << 20;
 
 /// The configuration of a node. The default has what a file may leave out; it lacks the cluster, the node, its folder and the members.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// The cluster's name. The cluster's id is made from it, and nodes of other clusters are refused.
+    /// The cluster's name; nodes of another cluster are refused.
     pub cluster: String,
-    /// The id of this node among `members`.
+    /// The `id` of this node among the members.
     pub node: u32,
-    /// The folder of the log and the store.
+    /// The folder for log and store, one for each node; `~/` is the home folder.
     pub data: PathBuf,
-    /// The address to listen on for clients; by default the member's `client` address.
+    /// Where to listen for clients, like `0.0.0.0:2379`. Default: the member's `client`.
     pub listen_client: Option<String>,
-    /// The address to listen on for other nodes; by default the member's `peer` address.
+    /// Where to listen for other nodes. Default: the member's `peer`.
     pub listen_peer: Option<String>,
-    /// Further addresses or URLs that serve only `/metrics` and the health probes.
+    /// URLs that serve only `/metrics`, `/version` and the health probes, like `["http://127.0.0.1:2381"]`; `https://` uses `[client_tls]`.
+    /// Flag: `--listen-metrics-urls`. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub listen_metrics: Vec<String>,
-    /// Whether ports without TLS may listen on other addresses than loopback.
+    /// Allows [other addresses than loopback](../operate/tls.md#safe-defaults) without TLS. Flag: `--insecure`. Default: false.
     #[serde(default, skip_serializing_if = "is_default")]
     pub insecure: bool,
-    /// Further host names under which clients without TLS reach the node; `*` is any name.
+    /// Further names under which clients without TLS reach the node; `"*"` is any. Flag: `--host-whitelist`. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<String>,
-    /// TLS on the port for clients.
+    /// Certificates for [TLS for clients](settings.md#tls-for-clients). Default: no TLS.
     #[serde(default, skip_serializing_if = "is_default")]
     pub client_tls: ClientTlsConfig,
-    /// Where this node stands, such as a rack or a site. The cluster spreads the copies of each keyspace over the zones.
+    /// Where the node is, such as a rack or a site; copies [spread over zones](../operate/zones.md); at most 32 bytes. Default: empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub zone: String,
-    /// What this node is for; by default everything.
+    /// [what the node is for](../operate/tenants.md#roles-of-nodes): `["store"]` or `["workflow"]`. Default: both.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub roles: Option<Vec<NodeRole>>,
-    /// The keys that encrypt gossip: the first one encrypts, and each of them decrypts. Without any, it is [`GossipKey::PUBLIC`].
+    /// Up to four keys of 64 hexadecimal digits that protect [gossip](../operate/cluster.md#protect-gossip); read again on SIGHUP. Default:
+    /// none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gossip_keys: Vec<GossipKey>,
-    /// TLS between nodes; by default none.
+    /// `secret`, or certificates, for [TLS between nodes](settings.md#tls-between-nodes); read again on SIGHUP. Default: no TLS.
     #[serde(default, skip_serializing_if = "is_default")]
     pub peer_tls: PeerTlsConfig,
-    /// The highest feature level to which the cluster may rise while this node is in it; by default the highest that this build supports.
-    /// With 0, the previous release can be started again on the same folders.
+    /// Holds the cluster's [feature level](../operate/cluster.md#feature-levels). With 14, the previous release can be started again. Default:
+    /// the newest.
     pub feature_level_max: Option<u32>,
     /// What the retention of old versions counts; by default time.
     pub auto_compaction_mode: Option<AutoCompactionMode>,
-    /// How many old versions are retained; by default all, until somebody compacts.
+    /// Which old versions are kept: hours or a duration like `"30m"`, or a number of revisions. Default: `0`, which keeps everything.
     #[serde(default, deserialize_with = "auto_compaction::text_or_number")]
+    #[schemars(with = "Option<quorate_schema::Quantity>")]
     pub auto_compaction_retention: Option<String>,
-    /// Other sites whose pages may use the API from a browser, like `https://ui.example`; `*` is any site. By default none.
+    /// Sites whose pages may use the API in a browser, like `["https://ui.example"]`; `"*"` is any. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sites: Vec<String>,
     /// The bounds of the node. Each has a default that suits most clusters.
@@ -128,11 +132,13 @@ pub struct Config {
     /// How long executions are kept, and what their tasks may reach.
     #[serde(default, skip_serializing_if = "is_default")]
     pub workflows: WorkflowsConfig,
-    /// How the default keyspace is replicated. The founders choose it for good; by default as the data folder says, or else as a chain.
+    /// The kind of the default keyspace, which the founders choose for good: `"chain"` or
+    /// [`"consensus"`](../store/replication.md#consensus-for-the-default-keyspace). Default: what the data folder was founded with, else
+    /// `"chain"`.
     pub default_keyspace: Option<DefaultKeyspace>,
-    /// The members of the chain, head first, when this node was added; by default all of `members`, which found the cluster.
+    /// The members of the default keyspace when this node was added. `quorate node join` writes it; do not change it.
     pub chain: Option<Vec<u32>>,
-    /// The members of the `_system` log when this node was added; by default the first of `members`.
+    /// The same for the `_system` log.
     pub system: Option<Vec<u32>>,
     /// The nodes, this one included: at first the whole cluster, later some nodes through which this one finds the others.
     #[serde(rename = "member")]
@@ -140,16 +146,16 @@ pub struct Config {
 }
 
 /// A node of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MemberConfig {
-    /// Its id, from 1 on.
+    /// The node's number, from 1.
     pub id: u32,
-    /// Its name; by default `node` and its number.
+    /// Its name in lists. Default: `node` and its number.
     pub name: Option<String>,
-    /// The address where clients reach it, `host:port`.
+    /// Where clients reach it, `host:port`.
     pub client: String,
-    /// The address where other nodes reach it, `host:port`.
+    /// Where other nodes reach it: TCP for data, UDP for gossip.
     pub peer: String,
 }
 
@@ -166,6 +172,18 @@ impl MemberConfig {
 }
 
 impl Config {
+    /// The JSON Schema of a node's file.
+    #[must_use]
+    pub fn schema() -> serde_json::Value {
+        let mut schema = quorate_schema::of_file::<Self>("The configuration of a Quorate node");
+        let bounds = &mut schema["definitions"]["Bounds"]["properties"];
+        for (alias, name) in [("patience_ms", "request_timeout_ms"), ("operation_ids_ms", "idempotency_ttl_ms")] {
+            bounds[alias] =
+                serde_json::json!({"description": format!("An alias of `{name}`."), "anyOf": bounds[name]["anyOf"]});
+        }
+        schema
+    }
+
     /// Reads and checks the file at `path`.
     ///
     /// # Errors

@@ -7,6 +7,7 @@ use anyhow::{Context as _, ensure};
 use clap::builder::BoolishValueParser;
 use quorate_runtime::net::TlsMode;
 use quorate_timing::duration::in_milliseconds;
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::Secret;
@@ -19,7 +20,7 @@ const LIFETIME_DEFAULT: Duration = Duration::from_secs(90 * 86_400);
 const LIFETIME_MIN: Duration = Duration::from_secs(10);
 
 /// TLS between nodes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::Args)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::Args, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct PeerTlsConfig {
     /// This node's certificate for other nodes, in PEM.
@@ -42,7 +43,7 @@ pub struct PeerTlsConfig {
     #[arg(id = "peer-client-key-file", long = "peer-client-key-file")]
     #[arg(env = "ETCD_PEER_CLIENT_KEY_FILE", value_name = "FILE", value_parser = whole_path)]
     pub client_key_file: Option<PathBuf>,
-    /// The list of revoked certificates.
+    /// The list of revoked certificates, in PEM or DER.
     #[arg(id = "peer-crl-file", long = "peer-crl-file")]
     #[arg(env = "ETCD_PEER_CRL_FILE", value_name = "FILE", value_parser = whole_path)]
     pub crl_file: Option<PathBuf>,
@@ -54,7 +55,7 @@ pub struct PeerTlsConfig {
     #[arg(id = "peer-cert-allowed-hostname", long = "peer-cert-allowed-hostname")]
     #[arg(env = "ETCD_PEER_CERT_ALLOWED_HOSTNAME", value_name = "NAME", value_delimiter = ',')]
     pub cert_allowed_hostname: Option<Vec<String>>,
-    /// Do not compare the hosts in a dialer's certificate with its address.
+    /// Let a dialer's certificate without a node's URI pass for any node.
     #[arg(id = "peer-skip-client-san-verification", long = "peer-skip-client-san-verification")]
     #[arg(env = "ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION", value_name = "BOOL", value_parser = BoolishValueParser::new())]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -64,7 +65,7 @@ pub struct PeerTlsConfig {
     #[arg(env = "ETCD_PEER_CLIENT_CERT_AUTH", value_name = "BOOL", value_parser = BoolishValueParser::new())]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub client_cert_auth: Option<bool>,
-    /// Use the cluster's own CA. Several founders also need the same QUORATE_PEER_SECRET.
+    /// Use the cluster's own CA. Unlike in etcd, nodes verify each other, so several founders need the same QUORATE_PEER_SECRET.
     #[arg(id = "peer-auto-tls", long = "peer-auto-tls")]
     #[arg(env = "ETCD_PEER_AUTO_TLS", value_name = "BOOL", value_parser = BoolishValueParser::new())]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -75,9 +76,10 @@ pub struct PeerTlsConfig {
     /// Which connections have TLS; by default all.
     #[arg(skip)]
     pub mode: Option<TlsMode>,
-    /// How long a certificate of the cluster's own CA is valid; by default 90 days.
+    /// How long a certificate of the cluster's own CA is valid, at least 10 s; by default 90 days.
     #[arg(skip)]
     #[serde(deserialize_with = "some_time")]
+    #[schemars(with = "Option<quorate_schema::Quantity>")]
     pub cert_lifetime_ms: Option<u64>,
 }
 

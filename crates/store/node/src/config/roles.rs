@@ -1,12 +1,13 @@
 //! The key `roles`, and what a node tells the cluster about its purpose.
 
 use quorate_control::swami::purpose::{Purpose, Roles};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Config, WorkflowsConfig};
 
 /// What a node can be for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeRole {
     /// It holds keys, and votes in the `_system` log.

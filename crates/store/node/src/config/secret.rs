@@ -3,13 +3,14 @@
 use std::fmt;
 
 use ring::hmac;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::GossipKey;
 use crate::hex;
 
 /// See the module. Neither `Debug` nor an error shows it.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 pub struct Secret([u8; 32]);
 

@@ -9,17 +9,41 @@ use quorate_timing::duration::{format_without_days, milliseconds};
 
 use super::{AutoCompaction, AutoCompactionMode, Bounds, Config, KeyspaceConfig, WorkflowsConfig};
 
-/// All settings, with the names that they have in the file. The last two are in no file, since nodes report their files from feature level 5 on.
-pub const NAMES: [(Setting, &str); 9] = [
-    (Setting::Quota, "quota_bytes"),
-    (Setting::AutoCompaction, "auto_compaction_retention"),
-    (Setting::IdempotencyTtl, "idempotency_ttl_ms"),
-    (Setting::Compare, "compare_ms"),
-    (Setting::ReadRounds, "read_rounds"),
-    (Setting::FailoverMin, "failover_min_ms"),
-    (Setting::WorkflowRetention, "workflows.retention_ms"),
-    (Setting::Rate, "requests_per_second"),
-    (Setting::WaitForDistant, "wait_for_distant"),
+/// A setting that the cluster holds.
+pub struct Declared {
+    /// Which one it is.
+    pub setting: Setting,
+    /// Its name in commands, and in the file if it is there.
+    pub name: &'static str,
+    /// Whether a keyspace may have a value of its own.
+    pub is_for_keyspaces: bool,
+    /// Whether a user may.
+    pub is_for_users: bool,
+    /// Its sentence in the manual.
+    pub description: &'static str,
+}
+
+/// All settings of the cluster.
+#[rustfmt::skip]
+pub const SETTINGS: [Declared; 9] = [
+    Declared { setting: Setting::Quota, name: "quota_bytes", is_for_keyspaces: true, is_for_users: true,
+        description: "The size from which puts are refused." },
+    Declared { setting: Setting::AutoCompaction, name: "auto_compaction_retention", is_for_keyspaces: true, is_for_users: false,
+        description: "Which old versions are kept; by revisions, like `'10000 revisions'`." },
+    Declared { setting: Setting::IdempotencyTtl, name: "idempotency_ttl_ms", is_for_keyspaces: true, is_for_users: false,
+        description: "How long the answer to a write with an operation id is remembered." },
+    Declared { setting: Setting::Compare, name: "compare_ms", is_for_keyspaces: true, is_for_users: false,
+        description: "How often members compare what they hold." },
+    Declared { setting: Setting::ReadRounds, name: "read_rounds", is_for_keyspaces: true, is_for_users: false,
+        description: "Whether the leader of a `consensus` keyspace asks a majority for each read." },
+    Declared { setting: Setting::FailoverMin, name: "failover_min_ms", is_for_keyspaces: false, is_for_users: false,
+        description: "How long a member must be silent at least before it is removed." },
+    Declared { setting: Setting::WorkflowRetention, name: "workflows.retention_ms", is_for_keyspaces: false, is_for_users: false,
+        description: "How long an execution is kept after its end." },
+    Declared { setting: Setting::Rate, name: "requests_per_second", is_for_keyspaces: true, is_for_users: true,
+        description: "The [rate](../operate/tenants.md#rates) at each node. It is in no file." },
+    Declared { setting: Setting::WaitForDistant, name: "wait_for_distant", is_for_keyspaces: true, is_for_users: false,
+        description: "Whether [distant nodes](../store/replication.md#a-distant-member) stay members of chains. It is in no file." },
 ];
 
 /// The longest time that the `_system` log can hold.
@@ -30,8 +54,9 @@ impl Config {
     #[must_use]
     pub fn settings(&self) -> Values {
         let value = |setting| value_in(&self.bounds, &self.workflows, self.auto_compaction(None), setting);
-        let named = NAMES.iter().filter(|(setting, _)| value(*setting) != default(*setting));
-        let mut values: Values = named.map(|(setting, _)| (Key::of_cluster(*setting), value(*setting))).collect();
+        let named =
+            SETTINGS.iter().map(|declared| declared.setting).filter(|setting| value(*setting) != default(*setting));
+        let mut values: Values = named.map(|setting| (Key::of_cluster(setting), value(setting))).collect();
         for (name, own) in &self.keyspaces {
             if name.len() <= NAME_BYTES_MAX && *own != KeyspaceConfig::default() {
                 let key = Key { scope: Scope::Keyspace(name.clone()), setting: Setting::AutoCompaction };
@@ -93,7 +118,7 @@ fn retention(rule: AutoCompaction) -> Value {
 /// The name of a setting.
 #[must_use]
 pub fn name(setting: Setting) -> &'static str {
-    NAMES.iter().find(|(its, _)| *its == setting).map_or("", |(_, name)| name)
+    SETTINGS.iter().find(|declared| declared.setting == setting).map_or("", |declared| declared.name)
 }
 
 /// The setting of this name, for the cluster, a keyspace or a user.
@@ -101,17 +126,20 @@ pub fn name(setting: Setting) -> &'static str {
 /// # Errors
 /// When there is no such setting, or it cannot differ between keyspaces or users.
 pub fn parse_key(name: &str, scope: Scope) -> Result<Key, String> {
-    let Some((setting, _)) = NAMES.into_iter().find(|(_, its)| *its == name) else {
-        return Err(format!("the cluster has no setting `{name}`, only {}", NAMES.map(|(_, name)| name).join(", ")));
+    let Some(declared) = SETTINGS.iter().find(|declared| declared.name == name) else {
+        return Err(format!(
+            "the cluster has no setting `{name}`, only {}",
+            SETTINGS.map(|declared| declared.name).join(", ")
+        ));
     };
-    match (&scope, setting) {
-        (Scope::Keyspace(_), Setting::FailoverMin | Setting::WorkflowRetention) => {
+    match scope {
+        Scope::Keyspace(_) if !declared.is_for_keyspaces => {
             Err(format!("`{name}` holds for the whole cluster: leave the keyspace out"))
         }
-        (Scope::Cluster | Scope::Keyspace(_), _) | (Scope::User(_), Setting::Quota | Setting::Rate) => {
-            Ok(Key { scope, setting })
+        Scope::User(_) if !declared.is_for_users => {
+            Err(format!("a user has no `{name}`, only `quota_bytes` and `requests_per_second`"))
         }
-        (Scope::User(_), _) => Err(format!("a user has no `{name}`, only `quota_bytes` and `requests_per_second`")),
+        scope => Ok(Key { scope, setting: declared.setting }),
     }
 }
 
@@ -177,7 +205,7 @@ mod tests {
 
     #[test]
     fn a_value_is_read_as_it_is_shown() {
-        for (setting, _) in NAMES {
+        for Declared { setting, .. } in SETTINGS {
             assert_eq!(parse_value(setting, &text(default(setting))), Ok(default(setting)));
             assert!(parse_value(setting, "-1").is_err() && parse_value(setting, "").is_err());
         }

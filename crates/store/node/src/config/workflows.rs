@@ -5,44 +5,53 @@ use std::fmt;
 use std::path::PathBuf;
 
 use quorate_timing::duration::in_milliseconds;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// See the module. Any node may run any task, so all nodes need the same settings.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct WorkflowsConfig {
-    /// How long an execution is kept after its end. Default: 90 days.
+    /// How long an execution and its operation ids are kept after their end; an express execution ten minutes at most. Default: 90 days.
     #[serde(deserialize_with = "in_milliseconds")]
+    #[schemars(with = "quorate_schema::Quantity")]
     pub retention_ms: u64,
-    /// After how long without progress an execution is listed as stuck. Default: 15 minutes.
+    /// After how long without progress an execution is listed as [stuck](../workflows/compensation.md#stuck-executions). Default: 15 minutes.
     #[serde(deserialize_with = "in_milliseconds")]
+    #[schemars(with = "quorate_schema::Quantity")]
     pub stuck_after_ms: u64,
-    /// For how long a node that is told to stop lets the calls of tasks finish. Default: 25 s.
+    /// How long a node that is told to stop [lets the calls of tasks finish](../workflows/functions-and-http.md#when-a-node-stops). Give your
+    /// service manager more. Default: 25 s.
     #[serde(deserialize_with = "in_milliseconds")]
+    #[schemars(with = "quorate_schema::Quantity")]
     pub stop_grace_ms: u64,
-    /// Over how many shards executions are spread; by default one for each node. Counts only when workflows are first used.
+    /// Over how many shards executions are spread at first, at most 64. Read when workflows are first used; later, [add
+    /// shards](../workflows/overview.md#add-shards) with a command. Default: one for each node.
     pub shards: Option<u32>,
-    /// The origins that HTTP tasks may call, like `https://api.example`. The port `*` is any port, and `*` alone any origin.
+    /// Origins that HTTP tasks may call, like `["https://api.example", "http://10.0.0.5:*"]`; `"*"` is any. Default: none; `quorate dev`:
+    /// loopback.
     pub http_allowed: Vec<String>,
-    /// Where functions are invoked.
+    /// The URL at which [functions](../workflows/functions-and-http.md#functions) are invoked without a signature. Default: none.
     pub lambda_endpoint: Option<String>,
-    /// The CAs of those servers; by default the system's.
+    /// The CAs of those servers. Default: the system's.
     pub ca_file: Option<PathBuf>,
-    /// The connection string of each PostgreSQL database that transactions may name.
+    /// A [connection string](../workflows/postgresql.md#connection-strings) for each name that `quorate:commit` may use. Default: none.
     pub databases: BTreeMap<String, String>,
-    /// The twelve digits in the ARNs of state machines and activities.
+    /// The twelve digits in the ARNs of new state machines and activities, and in those that short names stand for. Give all nodes the same.
+    /// What was created under another account keeps its ARN and runs on; the console and `/v1/workflows` list it. Default: `"000000000000"`.
     pub account_id: Option<String>,
-    /// A file of mocked answers, in the format of Step Functions Local.
+    /// The [test cases](../workflows/testing.md#mocks-on-a-cluster) that a start at this node may name. Default: the variable
+    /// `SFN_MOCK_CONFIG`.
     pub mock_file: Option<PathBuf>,
-    /// Where tasks reach AWS's services, and with which credentials. Without it, none is called.
+    /// [where AWS's services are, the key, and its users](../workflows/aws.md#where-the-services-are). Default: none is called.
     pub aws: Option<AwsConfig>,
-    /// The credentials that HTTP tasks may name.
+    /// [credentials that HTTP tasks may name](../workflows/functions-and-http.md#connections). Default: none.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub connections: BTreeMap<String, ConnectionConfig>,
 }
 
 /// The table `[workflows.aws]`.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct AwsConfig {
     /// The URL of all services, or `aws` for the public endpoint of each. Without it, only those in `services` are called.
@@ -67,7 +76,7 @@ pub struct AwsConfig {
 }
 
 /// A table `[workflows.connections.NAME]`.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ConnectionConfig {
     /// The origins to which these credentials may be sent.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate_control::swami::placement::{Cause, Part};
 use quorate_model::NodeId;
 use quorate_node::keyspace::Cluster;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::own::OwnStatus;
@@ -15,7 +16,7 @@ use crate::service::Services;
 use crate::survey::Answers;
 
 /// What can fail at once, besides the nodes that are down, without losing a write or stopping a keyspace.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CanLose {
     /// Any so many nodes.
     pub nodes: usize,
@@ -23,7 +24,8 @@ pub struct CanLose {
     pub keyspace: Option<u32>,
     /// The zones that have a node up.
     pub zones: Vec<ZoneLoss>,
-    /// If no node can be lost: the [name](Cause::name) of the cause. Earlier releases do not say.
+    /// Only if `nodes` is 0: `copying`, `replaceable`, `down`, `restored`, `restored_registers`, `few_nodes`, `chosen`, or the trouble of an
+    /// unfit node. Later releases may add more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
     /// What to do about that cause, for people.
@@ -32,7 +34,7 @@ pub struct CanLose {
 }
 
 /// What the loss of a zone would do.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ZoneLoss {
     /// The name of the zone.
     pub zone: String,

@@ -1,28 +1,30 @@
 //! The chains, put together from what each member says about itself, and what follows for writes.
 //!
 //! A node does this with the answers of the other nodes. The command line does the same with the answers at their ports for clients, where
-//! a node is of an earlier release, or has not heard from all.
+//! a node has not heard from all.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::CanLose;
-use crate::v1::chains::{ChainList, ChainRow, OwnRow, PictureRows, VotersRow};
+use crate::known::chains::{ChainList, ChainRow, OwnRow, PictureRows, VotersRow};
 
 /// All chains, with how far each member is.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Chains {
     /// The members of the `_system` log, which decides on the members of all chains.
     pub system: Vec<u32>,
     /// Those of them that have answered with their data.
     pub system_answered: BTreeSet<u32>,
-    /// Those of them that have lost their data, and vote again when all others have answered them. Earlier releases do not say.
+    /// Those of them that have lost their data, and vote again when all others have answered them.
     #[serde(default)]
     pub system_lost: BTreeSet<u32>,
     /// Whether a majority of them is there, so that something can be decided.
     pub has_majority: bool,
-    /// What can fail; `None` if the node that was asked cannot tell. Earlier releases do not say.
+    /// What can fail at once without losing a write or stopping a keyspace. `local` keyspaces do not count. Null if the node cannot tell, or
+    /// was removed; ask again, or ask another node. Before you stop a node on it, ask with `max_age=0`.
     pub can_lose: Option<CanLose>,
     /// The chains, in the order of their keyspaces.
     pub chains: Vec<ChainReport>,
@@ -35,7 +37,7 @@ pub struct Chains {
 }
 
 /// A chain.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ChainReport {
     /// The number of its keyspace.
     pub keyspace: u32,
@@ -52,14 +54,14 @@ pub struct ChainReport {
     pub prefix_len: u64,
     /// The node that decides on its members, as far as is known.
     pub swami: Option<u32>,
-    /// What its length means for writes.
+    /// Writes wait if it is `waiting` or `held`, and after one more failure if it is `no_spare_copy`.
     pub condition: Condition,
     /// Its members, head first, and then the joiner.
     pub members: Vec<MemberReport>,
 }
 
 /// What the length of a chain means for writes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Condition {
     /// It has the wanted members, of which one may follow from afar.
@@ -77,11 +79,12 @@ pub enum Condition {
 }
 
 /// A member of a chain, or its joiner.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct MemberReport {
     /// Its number.
     pub node: u32,
     /// `head`, `middle`, `tail`, `alone` or `joiner`.
+    #[schemars(extend("enum" = ["head", "middle", "tail", "alone", "joiner"]))]
     pub place: String,
     /// Its address for clients.
     pub client: String,
@@ -90,7 +93,7 @@ pub struct MemberReport {
     /// What it says about itself; `None` if it did not answer.
     #[serde(flatten)]
     pub own: Option<OwnRow>,
-    /// How many entries it has not committed that another member has.
+    /// How many entries it has not committed that another member has. Null if it did not answer; the fields below are left out then.
     pub lag: Option<u64>,
 }
 

@@ -1,11 +1,5 @@
 //! `/v1/status`: how all nodes are, in one answer. It needs no majority, and names the nodes that are silent.
 //!
-//! | request | what it shows |
-//! |---------|---------------|
-//! | `GET /v1/status` | each node, each chain with the lag and lease of its members, the alarms, what can be lost, and how much waits for a person |
-//! | `GET /v1/status/keyspaces` | each keyspace with its keys, bytes, quota and rates |
-//! | `GET /v1/status/round-trips` | how long each node takes to reach each other one |
-//!
 //! The node asks all others (`own`), and its clients share their answers for `max_age`. Which members a chain has is always as new as the
 //! node knows it.
 
@@ -19,20 +13,24 @@ use std::iter::zip;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::request::Parts;
 use quorate_frontend::{Frontend, offload_message};
 use quorate_model::NodeId;
 use quorate_node::figures::Rates;
 use quorate_node::keyspace::Cluster;
 use quorate_node::membership::Standing;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::alarms::{AlarmName, AlarmRow};
-use super::chains::ChainList;
-use super::error::Refused;
+use super::content::{Reply, Served};
 use super::keyspaces::{self, KeyspaceRow};
+use super::parameter::{MAX_AGE, query};
+use super::permission::Needs;
+use super::request::Head;
 use super::request::Query;
-use crate::pages::to_json;
+use super::route::routes;
+use crate::known::chains::ChainList;
+use crate::refusal::Refused;
 use crate::service::Services;
 use crate::survey::{Answers, SilentNode, ask_all};
 use can_lose::Presence;
@@ -40,7 +38,9 @@ pub use can_lose::{CanLose, ZoneLoss};
 pub use chains::{ChainReport, Chains, Condition, MemberReport, OwnRows};
 pub(super) use own::HowAreYou;
 use own::{NodeStatus, OwnStatus};
-pub(super) use round_trips::{Echo, RoundTrips, round_trips};
+use quorate_control::auth::Resource;
+pub(super) use round_trips::{Echo, RoundTrips};
+use round_trips::{RoundTripList, round_trips};
 
 /// The path of the status.
 pub const PATH: &str = "/v1/status";
@@ -51,37 +51,80 @@ pub(super) const AGE_MAX: Duration = Duration::from_secs(1);
 /// How many nodes take part in the figures and the round trips, which are long for each node.
 const NODES_MAX: usize = 32;
 
-#[derive(Serialize)]
+routes! {
+    |services, name, head, body|
+
+    /// Show how all nodes are, and the lag and lease of each member of each chain.
+    ///
+    /// The node asks all others. It also answers without a majority.
+    showStatus: GET "/v1/status" -> Status {
+        needs: Needs::List(Resource::Node),
+        run: show(services, head),
+        parameters: &[MAX_AGE],
+    }
+
+    /// List keyspaces with their keys, bytes and rates.
+    ///
+    /// It wakes no keyspace, and keeps none awake.
+    showKeyspaceStatus: GET "/v1/status/keyspaces" -> KeyspaceStatusList {
+        needs: Needs::List(Resource::Keyspace),
+        run: of_keyspaces(services, head),
+        parameters: &[MAX_AGE],
+    }
+
+    /// Time the round trip from each node to each other one.
+    showRoundTrips: GET "/v1/status/round-trips" -> RoundTripList {
+        needs: Needs::List(Resource::Node),
+        run: round_trips(services, head),
+        parameters: &[
+            query("max_age", "How long ago the node may have asked the others, like `500ms`. More than a minute counts as one.").default("5s"),
+        ],
+    }
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "ClusterStatus")]
 struct Status {
+    /// The node that was asked.
     asked: u32,
+    /// The nodes that answered.
     nodes: Vec<NodeStatus>,
+    /// The nodes that did not answer, and why.
     unanswered: Vec<SilentNode>,
+    /// The alarms that any node has in a keyspace that is awake.
     alarms: BTreeSet<KeyspaceAlarm>,
+    /// How many executions have a compensation that waits for a person.
     parked_executions: u64,
+    /// How many executions have made no progress for `workflows.stuck_after_ms`.
     stuck_executions: u64,
+    /// How many branches of commits need a person.
     branches_in_doubt: usize,
     #[serde(flatten)]
     chains: Chains,
 }
 
-#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 struct KeyspaceAlarm {
+    /// Its number.
     keyspace: u32,
     #[serde(flatten)]
     alarm: AlarmRow,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct KeyspaceStatusList {
     keyspaces: Vec<KeyspaceStatus>,
+    /// The nodes that did not answer, and why.
     unanswered: Vec<SilentNode>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct KeyspaceStatus {
     #[serde(flatten)]
     keyspace: KeyspaceRow,
+    /// Null for the kind `quorum`, and if it has slept since its nodes started.
     keys: Option<u64>,
+    /// What one copy takes.
     bytes: Option<u64>,
     /// `None` if it has no quota.
     quota_bytes: Option<u64>,
@@ -89,19 +132,17 @@ struct KeyspaceStatus {
     rates: Rates,
 }
 
-/// Answers with the status, as JSON.
-pub(super) async fn show(services: &Services, head: &Parts) -> Result<String, Refused> {
+async fn show(services: &Services, head: &Head) -> Served<Status> {
     let frontend = services.frontend();
     let answers = own_statuses(services, head).await?;
     let decided = frontend.topology.decided().await?;
     let (me, presumed) = (frontend.cluster.me(), alive_in_gossip(frontend, &answers.answered));
     let can_lose = CanLose::now(services, &decided, &Presence::of(&answers, &presumed), age_max(head)?).await;
     let status = move || Status::of(me, &decided, &answers, &presumed, can_lose);
-    Ok(offload_message(move || to_json(&status())).await?)
+    Ok(offload_message(move || Reply::of(&status())).await?)
 }
 
-/// Answers with the keyspaces, as JSON.
-pub(super) async fn of_keyspaces(services: &Services, head: &Parts) -> Result<String, Refused> {
+async fn of_keyspaces(services: &Services, head: &Head) -> Served<KeyspaceStatusList> {
     let answers = own_statuses(services, head).await?;
     let rows = keyspaces::rows(services.frontend()).await?;
     let decided = services.frontend().topology.decided().await?;
@@ -110,7 +151,7 @@ pub(super) async fn of_keyspaces(services: &Services, head: &Parts) -> Result<St
         keyspaces: zip(rows, quotas).map(|(row, quota)| KeyspaceStatus::of(row, quota, &answers.answered)).collect(),
         unanswered: answers.unanswered.clone(),
     };
-    Ok(offload_message(move || to_json(&list())).await?)
+    Ok(offload_message(move || Reply::of(&list())).await?)
 }
 
 /// The keyspaces beside the default one that refuse puts for their quota, each with a node that says so. Keyspaces without a log have no
@@ -139,11 +180,11 @@ fn quota_bytes(frontend: &Frontend, decided: &Cluster, number: u32) -> Option<u6
     decided.state.quota_bytes(number).or_else(configured).filter(|bytes| *bytes > 0)
 }
 
-fn age_max(head: &Parts) -> Result<Duration, Refused> {
-    Ok(Query::of(head, &["max_age"])?.max_age()?.unwrap_or(AGE_MAX))
+fn age_max(head: &Head) -> Result<Duration, Refused> {
+    Ok(Query::of(head)?.max_age()?.unwrap_or(AGE_MAX))
 }
 
-async fn own_statuses(services: &Services, head: &Parts) -> Result<Arc<Answers<OwnStatus>>, Refused> {
+async fn own_statuses(services: &Services, head: &Head) -> Result<Arc<Answers<OwnStatus>>, Refused> {
     Ok(services.cached(age_max(head)?, |_| Box::pin(ask_all(services, HowAreYou {}, ANSWER_WITHIN))).await)
 }
 
@@ -159,7 +200,7 @@ pub(super) fn beyond_first_nodes() -> String {
     format!("only the {NODES_MAX} nodes with the lowest numbers take part")
 }
 
-/// The nodes that gossip, and have not answered. They may be busy, or of an earlier release, so their silence does not show that writes
+/// The nodes that gossip, and have not answered. They may be busy, so their silence does not show that writes
 /// wait. A node that was removed is not even asked, although it votes until another one takes its place.
 fn alive_in_gossip(frontend: &Frontend, answered: &[(u32, OwnStatus)]) -> BTreeSet<u32> {
     let Some(membership) = &frontend.membership else { return BTreeSet::new() };

@@ -10,13 +10,13 @@ use quorate_node::keyspace::View;
 use quorate_node::metrics::resident_bytes;
 use quorate_node::mounts::Mount;
 use quorate_workflow_host::Workflows;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::chains::OwnRows;
 use crate::service::Services;
 use crate::survey::Question;
 use crate::v1::alarms::AlarmRow;
-use crate::v1::chains;
 
 /// The question.
 #[derive(Clone, Serialize, Deserialize)]
@@ -37,10 +37,11 @@ pub(in crate::v1) struct OwnStatus {
 }
 
 /// How a node is.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub(in crate::v1) struct NodeStatus {
     pub node: u32,
-    /// Its place in the chain of the default keyspace, as it sees it.
+    /// Its place in the chain of the default keyspace, which is `follower` for a distant one, or `leader` or `follower` under consensus, or
+    /// `spare`, or `none` if it was removed.
     pub place: String,
     /// What keeps it from serving.
     pub problems: Vec<String>,
@@ -49,8 +50,10 @@ pub(in crate::v1) struct NodeStatus {
     pub applied_index: u64,
     pub bytes: Option<u64>,
     pub leases: Option<u64>,
+    /// Of clients.
     pub connections: i64,
     pub memory_bytes: u64,
+    /// When its process started, since 1970.
     pub started_ms: u64,
 }
 
@@ -71,7 +74,7 @@ impl Question for HowAreYou {
     async fn answer(self, services: &Services) -> Result<OwnStatus, String> {
         let frontend = services.frontend();
         let health = frontend.leader.health().await.map_err(|error| error.to_string())?;
-        let list = chains::known(frontend).await.map_err(|refused| refused.1)?;
+        let list = crate::known::chains::known(frontend).await.map_err(|refused| refused.1)?;
         let place = list.places().get(&list.asked).copied().unwrap_or("none");
 
         let mounts = frontend.mounts.all();

@@ -6,16 +6,16 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use http::request::Parts;
 use quorate_frontend::Unanswered;
 use quorate_model::NodeId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{ANSWER_WITHIN, beyond_first_nodes, first_nodes};
-use crate::pages::to_json;
 use crate::service::Services;
 use crate::survey::{Question, SilentNode, ask, ask_all};
-use crate::v1::error::Refused;
+use crate::v1::content::{Reply, Served};
+use crate::v1::request::Head;
 use crate::v1::request::Query;
 
 /// How old the measurements may be, unless the client says.
@@ -33,7 +33,7 @@ pub(in crate::v1) struct RoundTrips {
 #[derive(Clone, Serialize, Deserialize)]
 pub(in crate::v1) struct Echo {}
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub(in crate::v1) struct RoundTrip {
     from: u32,
     to: u32,
@@ -44,17 +44,18 @@ pub(in crate::v1) struct RoundTrip {
     reason: Option<String>,
 }
 
-#[derive(Serialize)]
-struct RoundTripList {
+#[derive(Serialize, JsonSchema)]
+pub(super) struct RoundTripList {
     round_trips: Vec<RoundTrip>,
+    /// The nodes that did not answer, and why.
     unanswered: Vec<SilentNode>,
 }
 
 /// Answers with the round trips, as JSON.
-pub(in crate::v1) async fn round_trips(services: &Services, head: &Parts) -> Result<String, Refused> {
-    let age_max = Query::of(head, &["max_age"])?.max_age()?.unwrap_or(AGE_MAX);
+pub(super) async fn round_trips(services: &Services, head: &Head) -> Served<RoundTripList> {
+    let age_max = Query::of(head)?.max_age()?.unwrap_or(AGE_MAX);
     let list = services.cached(age_max, |_| Box::pin(measure(services))).await;
-    Ok(to_json(&*list))
+    Ok(Reply::of(&*list))
 }
 
 async fn measure(services: &Services) -> RoundTripList {

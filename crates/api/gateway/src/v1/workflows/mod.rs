@@ -8,16 +8,20 @@
 //! | `limit`, and `next` with the path of the next page | `maxResults`, `nextToken` |
 //! | a status of HTTP, and `exception` beside `error` | an exception |
 //!
+//! `machines`, `executions` and `tasks` declare the routes, with the members that `shapes` gives them.
 //! `translation` makes the operation, `batches` makes many of one request, and `queues` adds what all nodes know of workers.
 //! `shards` has the routes that are no operation.
 
 mod batches;
+pub(super) mod executions;
+pub(super) mod machines;
 mod queues;
+mod shapes;
 pub(super) mod shards;
+pub(super) mod tasks;
 mod translation;
 
 use bytes::Bytes;
-use http::request::Parts;
 use http::{Response, StatusCode};
 use quorate_etcd::decode::Allowance;
 use quorate_frontend::offload_message;
@@ -25,115 +29,69 @@ use quorate_workflow_host::{DEFAULT_ACCOUNT, Exception, REQUEST_BYTES_MAX, Reque
 use serde_json::{Map, Value, json};
 use tonic::body::Body;
 
-use super::error::Refused;
+use super::content::{Sent, Served};
+use super::page;
+use super::parameter::{Parameter, in_path, query};
+use super::request::Head;
 use super::request::{Query, decoded, parse_json_within, read_body, text};
-use super::{Route, page};
 use crate::pages::{JSON, json_response, response};
+use crate::refusal::{Code, Refused};
 use crate::request_log::Asked;
 use crate::service::Services;
 pub(super) use queues::Queues;
+use shapes::Members;
 pub(crate) use translation::REGION;
+use translation::Target;
 use translation::{Operation, with_parameters};
 
 /// A body up to this size is translated on the gateway's thread, which takes less than handing it to another thread.
 const SHORT_BODY_BYTES_MAX: usize = 8 << 10;
 
-/// A pattern for all routes that are answered here.
-macro_rules! workflow_routes {
-    () => {
-        Route::ListMachines
-            | Route::ShowMachine
-            | Route::CreateMachine
-            | Route::UpdateMachine
-            | Route::DeleteMachine
-            | Route::DrawMachine
-            | Route::ListSchedules
-            | Route::PutSchedule
-            | Route::DeleteSchedule
-            | Route::ListVersions
-            | Route::PublishVersion
-            | Route::ListAliases
-            | Route::ShowAlias
-            | Route::CreateAlias
-            | Route::UpdateAlias
-            | Route::DeleteAlias
-            | Route::StartExecution
-            | Route::RunExecution
-            | Route::ValidateDefinition
-            | Route::DrawDefinition
-            | Route::TestState
-            | Route::ListExecutions
-            | Route::CountExecutions
-            | Route::StartExecutions
-            | Route::StopExecutions
-            | Route::RedriveExecutions
-            | Route::ShowExecution
-            | Route::ShowExecutedMachine
-            | Route::ListExecutionEvents
-            | Route::DrawExecution
-            | Route::ListVisits
-            | Route::StopExecution
-            | Route::RedriveExecution
-            | Route::ParkExecution
-            | Route::ListMapRuns
-            | Route::ShowMapRun
-            | Route::SucceedTask
-            | Route::FailTask
-            | Route::HeartbeatTask
-            | Route::ListOperations
-            | Route::ListActivities
-            | Route::ShowActivity
-            | Route::CreateActivity
-            | Route::DeleteActivity
-            | Route::ShowQueue
-            | Route::ExchangeTasks
-    };
-}
-pub(super) use workflow_routes as routes;
+pub(super) const IN_REGION: Parameter =
+    query("region", "Only this region. By default all; what `/v1` creates is in `us-east-1`.");
+pub(super) const PAGE_TOKEN: Parameter = query("after", "Where the page begins, as `next` has it.");
+pub(super) const MACHINE: Parameter = in_path(
+    "machine",
+    "The name of a state machine, or its ARN. To start or draw it, `:VERSION` or `:ALIAS` may follow.",
+)
+.example("nap");
+pub(super) const FORMAT: Parameter = query("format", "`svg` for a finished picture.").one_of(&["json", "svg"]);
 
-/// Whether the client of this route wants to wait for an execution, a task or new shards, also without the parameter `wait`.
-pub(super) fn waits(route: Route) -> bool {
-    matches!(
-        route,
-        Route::RunExecution
-            | Route::StopExecution
-            | Route::StopExecutions
-            | Route::TestState
-            | Route::ExchangeTasks
-            | Route::AddWorkflowShards
-    )
-}
-
-/// Answers a request about workflows.
-pub(super) async fn answer(
+/// Answers a request with one operation, which has the members of `B` and answers with those of `A`.
+async fn operate<B: Members, A>(
     services: &Services,
-    route: Route,
+    target: Target,
     parameter: &str,
-    head: &Parts,
+    head: &Head,
+    body: Sent<B>,
+) -> Served<A> {
+    let response = respond(services, target, B::MEMBERS, parameter, head, body.unread()).await?;
+    Ok(response.into())
+}
+
+async fn respond(
+    services: &Services,
+    target: Target,
+    known: &'static [&str],
+    parameter: &str,
+    head: &Head,
     body: Body,
 ) -> Result<Response<Body>, Refused> {
-    let query = Query::of(head, translation::parameters(route))?;
+    let query = Query::of(head)?;
     let body = read_body(body, REQUEST_BYTES_MAX).await?;
     let own_account = account(services).to_owned();
-    if let Some(single) = batches::single(route) {
-        let operations =
-            offload_message(move || batches::operations(single, &own_account, members_in(&body)?)).await??;
-        let results = batches::run(services, operations).await;
-        return Ok(json_response(StatusCode::OK, &results));
-    }
     let name = text(&decoded(parameter));
     let is_short = body.len() <= SHORT_BODY_BYTES_MAX;
-    let translate = move || Operation::of(route, &own_account, &name, members_in(&body)?);
+    let translate = move || Operation::of(target, known, &own_account, &name, members_in(&body)?);
     let operation = if is_short { translate()? } else { offload_message(translate).await?? };
-    let operation = with_parameters(operation, route, &query, account(services))?;
-    let target = operation.target;
+    let operation = with_parameters(operation, &query, account(services))?;
     let answer =
         if is_short { call_with_short_body(services, operation).await } else { call(services, operation).await };
     let answer = match answer {
         Ok(answer) => answer,
         Err(exception) => {
-            let status = status_of(&exception);
-            Asked::new(["workflows", target], services.client()).on_refusal(status, &exception.message);
+            let status = code_of(&exception).status();
+            Asked::new(["workflows", target.0], services.client()).on_refusal(status, &exception.message);
             return Ok(json_response(status, &refusal(&exception)));
         }
     };
@@ -146,9 +104,9 @@ pub(super) async fn answer(
     if let Some(Value::String(token)) = answer.shift_remove("nextToken") {
         answer.insert("next".to_owned(), page::next(head.uri.path(), &query, "after", token.as_bytes()).into());
     }
-    let answer = match route {
-        Route::ListActivities => queues::add_to_list(services, answer).await,
-        Route::ShowQueue => queues::add_to_one(services, answer).await,
+    let answer = match head.route.name {
+        "listActivities" => queues::add_to_list(services, answer).await,
+        "showQueue" => queues::add_to_one(services, answer).await,
         _ => answer.into(),
     };
     let answer = offload_message(move || answer.to_string()).await?;
@@ -195,17 +153,17 @@ fn unavailable(why: String) -> Exception {
 }
 
 fn refusal(exception: &Exception) -> Value {
-    json!({"error": exception.message, "exception": exception.name})
+    json!({"error": exception.message, "exception": exception.name, "code": code_of(exception).name()})
 }
 
 /// AWS's protocol has 400 for every mistake of a client.
-fn status_of(exception: &Exception) -> StatusCode {
+fn code_of(exception: &Exception) -> Code {
     match exception.name {
         "ActivityDoesNotExist"
         | "ExecutionDoesNotExist"
         | "ResourceNotFound"
         | "StateMachineDoesNotExist"
-        | "TaskDoesNotExist" => StatusCode::NOT_FOUND,
+        | "TaskDoesNotExist" => Code::NotFound,
         "ConflictException"
         | "ExecutionAlreadyExists"
         | "ExecutionNotCompensating"
@@ -214,9 +172,9 @@ fn status_of(exception: &Exception) -> StatusCode {
         | "StateMachineAlreadyExists"
         | "StateMachineDeleting"
         | "StateMachineTypeNotSupported"
-        | "TaskTimedOut" => StatusCode::CONFLICT,
-        "ExecutionLimitExceeded" | "ThrottlingException" => StatusCode::TOO_MANY_REQUESTS,
-        _ if exception.status == 500 => StatusCode::GATEWAY_TIMEOUT, // it may have been done
-        _ => StatusCode::from_u16(exception.status).unwrap_or(StatusCode::BAD_REQUEST),
+        | "TaskTimedOut" => Code::Conflict,
+        "ExecutionLimitExceeded" | "ThrottlingException" => Code::TooManyRequests,
+        _ if exception.status == 500 => Code::OutcomeUnknown, // it may have been done
+        _ => StatusCode::from_u16(exception.status).map_or(Code::BadRequest, Code::of),
     }
 }

@@ -3,9 +3,9 @@
 use quorate_timing::duration;
 use serde_json::{Map, Value};
 
-use super::super::error::Refused;
+use super::super::page;
 use super::super::request::{Query, moment, text};
-use super::super::{Route, page};
+use crate::refusal::Refused;
 
 /// The region of a request without a signature.
 pub(crate) const REGION: &str = "us-east-1";
@@ -13,18 +13,10 @@ pub(crate) const REGION: &str = "us-east-1";
 const ROLE: &str = "role/quorate";
 /// The members that hold JSON as text.
 const DOCUMENTS: [&str; 5] = ["definition", "input", "output", "variables", "context"];
-const ALIAS_MEMBERS: &[&str] = &["routingConfiguration", "description"];
-const STATE_TEST_MEMBERS: &[&str] = &[
-    "definition",
-    "stateName",
-    "input",
-    "variables",
-    "mock",
-    "context",
-    "stateConfiguration",
-    "inspectionLevel",
-    "roleArn",
-];
+
+/// The `X-Amz-Target` of the operation that a route stands for, and what the route's path names.
+#[derive(Clone, Copy)]
+pub(super) struct Target(pub &'static str, pub Subject);
 
 pub(super) struct Operation {
     /// Its `X-Amz-Target`.
@@ -35,7 +27,7 @@ pub(super) struct Operation {
 
 /// What the braces in a path stand for.
 #[derive(Clone, Copy)]
-enum Subject {
+pub(super) enum Subject {
     Nothing,
     /// The name of a new machine or activity.
     Name,
@@ -49,90 +41,8 @@ enum Subject {
     Activity,
 }
 
-/// The target of a route, what its path names, and the members that its body may have.
-fn row(route: Route) -> (&'static str, Subject, &'static [&'static str]) {
-    use Subject::*;
-    match route {
-        Route::ListMachines => ("AWSStepFunctions.ListStateMachines", Nothing, &[]),
-        Route::CreateMachine => ("AWSStepFunctions.CreateStateMachine", Name, &["definition", "type", "roleArn"]),
-        Route::UpdateMachine => ("AWSStepFunctions.UpdateStateMachine", Machine, &["definition"]),
-        Route::ShowMachine => ("AWSStepFunctions.DescribeStateMachine", Machine, &[]),
-        Route::DeleteMachine => ("AWSStepFunctions.DeleteStateMachine", Machine, &[]),
-        Route::DrawMachine => ("Quorate.DescribeGraph", Machine, &[]),
-        Route::ListSchedules => ("Quorate.ListSchedules", Machine, &[]),
-        Route::PutSchedule => ("Quorate.PutSchedule", Schedule, &["cron", "everySeconds", "input"]),
-        Route::DeleteSchedule => ("Quorate.DeleteSchedule", Schedule, &[]),
-        Route::ListVersions => ("AWSStepFunctions.ListStateMachineVersions", Machine, &[]),
-        Route::PublishVersion => {
-            ("AWSStepFunctions.PublishStateMachineVersion", Machine, &["description", "revisionId"])
-        }
-        Route::ListAliases => ("AWSStepFunctions.ListStateMachineAliases", Machine, &[]),
-        Route::ShowAlias => ("AWSStepFunctions.DescribeStateMachineAlias", Alias, &[]),
-        Route::CreateAlias => ("AWSStepFunctions.CreateStateMachineAlias", NewAlias, ALIAS_MEMBERS),
-        Route::UpdateAlias => ("AWSStepFunctions.UpdateStateMachineAlias", Alias, ALIAS_MEMBERS),
-        Route::DeleteAlias => ("AWSStepFunctions.DeleteStateMachineAlias", Alias, &[]),
-        Route::StartExecution => ("AWSStepFunctions.StartExecution", Machine, &["name", "input"]),
-        Route::RunExecution => ("AWSStepFunctions.StartSyncExecution", Machine, &["name", "input"]),
-        Route::ValidateDefinition => {
-            ("AWSStepFunctions.ValidateStateMachineDefinition", Nothing, &["definition", "type"])
-        }
-        Route::DrawDefinition => ("Quorate.DrawDefinition", Nothing, &["definition"]),
-        Route::TestState => ("AWSStepFunctions.TestState", Nothing, STATE_TEST_MEMBERS),
-        Route::ListExecutions => ("Quorate.FindExecutions", Nothing, &[]),
-        Route::CountExecutions => ("Quorate.CountExecutions", Nothing, &[]),
-        Route::ShowExecution => ("Quorate.WaitForExecution", Execution, &[]),
-        Route::ShowExecutedMachine => ("AWSStepFunctions.DescribeStateMachineForExecution", Execution, &[]),
-        Route::ListExecutionEvents => ("AWSStepFunctions.GetExecutionHistory", Execution, &[]),
-        Route::DrawExecution => ("Quorate.DescribeGraph", Execution, &[]),
-        Route::ListVisits => ("Quorate.ListVisits", Execution, &[]),
-        Route::StopExecution => ("AWSStepFunctions.StopExecution", Execution, &["error", "cause"]),
-        Route::RedriveExecution => ("AWSStepFunctions.RedriveExecution", Execution, &["clientToken"]),
-        Route::ParkExecution => ("Quorate.ParkExecution", Execution, &["reason"]),
-        Route::ListMapRuns => ("AWSStepFunctions.ListMapRuns", Execution, &[]),
-        Route::ShowMapRun => ("AWSStepFunctions.DescribeMapRun", MapRun, &[]),
-        Route::SucceedTask => ("AWSStepFunctions.SendTaskSuccess", Nothing, &["taskToken", "output"]),
-        Route::FailTask => ("AWSStepFunctions.SendTaskFailure", Nothing, &["taskToken", "error", "cause"]),
-        Route::HeartbeatTask => ("AWSStepFunctions.SendTaskHeartbeat", Nothing, &["taskToken"]),
-        Route::ListOperations => ("Quorate.ListOperations", Nothing, &[]),
-        Route::ListActivities => ("AWSStepFunctions.ListActivities", Nothing, &[]),
-        Route::CreateActivity => ("AWSStepFunctions.CreateActivity", Name, &[]),
-        Route::ShowActivity | Route::ShowQueue => ("AWSStepFunctions.DescribeActivity", Activity, &[]),
-        Route::DeleteActivity => ("AWSStepFunctions.DeleteActivity", Activity, &[]),
-        Route::ExchangeTasks => {
-            ("Quorate.ExchangeTasks", Nothing, &["reports", "activities", "maxTasks", "waitMillis", "workerName"])
-        }
-        _ => unreachable!("only the routes of workflows are sent here, and a batch as its parts"),
-    }
-}
-
-/// The parameters that a route takes after its question mark.
-pub(super) fn parameters(route: Route) -> &'static [&'static str] {
-    match route {
-        Route::ListMachines | Route::ListActivities => &["region", "limit", "after"],
-        Route::DrawMachine | Route::DrawDefinition => &["format"],
-        Route::ListExecutions => {
-            &["machine", "map_run", "status", "name", "name_prefix", "name_exact", "since", "until", "limit", "after"]
-        }
-        Route::CountExecutions => {
-            &["machine", "map_run", "name", "name_prefix", "name_exact", "since", "until", "after"]
-        }
-        Route::ShowExecution => &["wait"],
-        Route::ListExecutionEvents => &["reverse", "data", "limit", "after"],
-        Route::DrawExecution => &["map", "iteration", "format"],
-        Route::ListVisits => &["state", "map", "iteration", "limit", "after"],
-        Route::ListVersions | Route::ListAliases | Route::ListMapRuns => &["limit", "after"],
-        Route::ListOperations => &["resource"],
-        _ => &[],
-    }
-}
-
 /// Adds the members that the parameters stand for.
-pub(super) fn with_parameters(
-    mut operation: Operation,
-    route: Route,
-    query: &Query,
-    account: &str,
-) -> Result<Operation, Refused> {
+pub(super) fn with_parameters(mut operation: Operation, query: &Query, account: &str) -> Result<Operation, Refused> {
     for (parameter, value) in query.pairs() {
         let value = text(value);
         let (member, value): (&str, Value) = match parameter {
@@ -156,36 +66,41 @@ pub(super) fn with_parameters(
         };
         operation.members.insert(member.to_owned(), value);
     }
-    if matches!(route, Route::ListMachines | Route::ListActivities) {
+    if matches!(operation.target, "AWSStepFunctions.ListStateMachines" | "AWSStepFunctions.ListActivities") {
         operation.members.insert("allRegions".to_owned(), operation.region.is_none().into());
     }
     Ok(operation)
 }
 
 impl Operation {
-    /// The operation for a route with this name in its path, and with these members in its body.
-    pub fn of(route: Route, account: &str, name: &str, mut members: Map<String, Value>) -> Result<Self, Refused> {
-        let (target, subject, known) = row(route);
+    /// The operation for a request with this name in its path, and with these members in its body, of which the route knows `known`.
+    pub fn of(
+        Target(target, subject): Target,
+        known: &[&str],
+        account: &str,
+        name: &str,
+        mut members: Map<String, Value>,
+    ) -> Result<Self, Refused> {
         if let Some(unknown) = members.keys().find(|member| !known.contains(&member.as_str())) {
             let only = if known.is_empty() { String::new() } else { format!(", only `{}`", known.join("`, `")) };
             return Err(Refused::bad_request(format!("there is no member `{unknown:.80}` here{only}")));
         }
         documents_to_text(&mut members);
-        if matches!(route, Route::CreateMachine | Route::TestState) {
+        let (owner, alias) = name.rsplit_once("/aliases/").unwrap_or_default();
+        let operation = target.rsplit('.').next().unwrap_or(target);
+        if matches!(operation, "CreateStateMachine" | "TestState") {
             members.entry("roleArn").or_insert_with(|| format!("arn:aws:iam::{account}:{ROLE}").into());
         }
-        let (owner, alias) = name.rsplit_once("/aliases/").unwrap_or_default();
-        if matches!(route, Route::CreateAlias | Route::UpdateAlias) {
-            qualify_versions(&mut members, &arn(account, "stateMachine", owner))?;
-        }
-        if matches!(route, Route::CreateMachine | Route::UpdateMachine) {
-            members.insert("includeDiagnostics".to_owned(), true.into());
-        }
-        if route == Route::ValidateDefinition {
-            members.insert("severity".to_owned(), "WARNING".into());
-        }
-        if route == Route::ExchangeTasks {
-            complete_exchange(account, &mut members)?;
+        match operation {
+            "CreateStateMachineAlias" | "UpdateStateMachineAlias" => {
+                qualify_versions(&mut members, &arn(account, "stateMachine", owner))?
+            }
+            "CreateStateMachine" | "UpdateStateMachine" => {
+                drop(members.insert("includeDiagnostics".to_owned(), true.into()))
+            }
+            "ValidateStateMachineDefinition" => drop(members.insert("severity".to_owned(), "WARNING".into())),
+            "ExchangeTasks" => complete_exchange(account, &mut members)?,
+            _ => {}
         }
         let mut add = |member: &str, value: String| members.insert(member.to_owned(), value.into());
         match subject {

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use http::{Method, StatusCode};
 use quorate_cluster_client::{Error, Repeat, Session};
 use quorate_control::swami::DEFAULT;
-use quorate_gateway::v1::{GrantedLease, LEASES_PATH, LeasePage, LeaseWish, LeasedKey, ShownLease};
+use quorate_gateway::v1::{GrantedLease, LEASES_PATH, LeasePage, LeasedKey, NewLease, ShownLease};
 use quorate_node::parse;
 use quorate_timing::duration::some_seconds;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -98,7 +98,7 @@ async fn either(
 type Lines = Option<Vec<Line>>;
 
 async fn grant(remote: &Remote, term: Duration) -> anyhow::Result<Lines> {
-    let wish = serde_json::to_vec(&LeaseWish { term_ms: term.as_millis().try_into().unwrap_or(u64::MAX) })?;
+    let wish = serde_json::to_vec(&NewLease { term_ms: term.as_millis().try_into().unwrap_or(u64::MAX) })?;
     let granted = remote.http_if_known(Method::POST, LEASES_PATH, wish.into(), Repeat::Never).await?;
     Ok(granted.map(|GrantedLease { lease, term_ms }| vec![granted_line(&lease, in_seconds(term_ms)).into()]))
 }

@@ -1,4 +1,4 @@
-//! `POST /v1/debug/bundle`: what all nodes know about themselves, as one `.tar.gz` without secrets or values.
+//! A debug bundle: what all nodes know about themselves, as one `.tar.gz` without secrets or values.
 //!
 //! The node that is asked writes the archive while the others answer, so it holds the files of only a few nodes at a time. Nothing here
 //! needs a leader or a majority. A file that cannot be had does not fail the bundle: the last file, the manifest, names it.
@@ -21,7 +21,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::{FutureExt as _, StreamExt as _, stream};
-use http::{Request, Response, StatusCode};
+use http::Response;
 use quorate_etcd::errors::OrStatus as _;
 use quorate_events::{Event, Filter, Journal};
 use quorate_frontend::{AnswerSender, Answers, Frontend, Unanswered, offload};
@@ -34,16 +34,14 @@ use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::body::Body;
 
-use super::error::Refused;
-use super::{backups, download, figures, settings, status};
+use crate::download;
 use crate::pages::to_json;
+use crate::refusal::{Code, Refused};
 use crate::service::Services;
 use crate::survey::ask;
 use archive::Archive;
 pub(super) use node::Part;
 
-/// The path of the request.
-pub const PATH: &str = "/v1/debug/bundle";
 /// The name of the last file of a bundle, which has a [`Manifest`].
 pub const MANIFEST: &str = "manifest.json";
 /// How long each file may take.
@@ -78,6 +76,9 @@ pub struct Missing {
     pub reason: String,
 }
 
+/// Gives the answer of `/v1` at a path, whatever its sender may see.
+pub(super) type Get = for<'s> fn(&'s Services, &'static str) -> BoxFuture<'s, Result<String, Refused>>;
+
 /// A path within the bundle, and the text there.
 type File = (String, String);
 
@@ -95,8 +96,8 @@ pub fn bundle_name(time_ms: u64) -> String {
 }
 
 /// Answers with the bundle.
-pub(super) fn respond(services: &Services) -> Result<Response<Body>, Refused> {
-    let busy = |_| Refused(StatusCode::TOO_MANY_REQUESTS, "this node is making other bundles: try again soon".into());
+pub(super) fn respond(services: &Services, get: Get) -> Result<Response<Body>, Refused> {
+    let busy = |_| Refused(Code::TooManyRequests, "this node is making other bundles: try again soon".into());
     let permit = BUNDLES.try_acquire().map_err(busy)?;
     let time_ms = clock::wall_ms();
     let folder = bundle_name(time_ms);
@@ -104,13 +105,14 @@ pub(super) fn respond(services: &Services) -> Result<Response<Body>, Refused> {
     let services = services.clone();
     let pieces = Answers::of(|sender| async move {
         let _permit = permit;
-        write(&services, Archive::new(folder, time_ms / 1_000), time_ms, &sender).await
+        write(&services, get, Archive::new(folder, time_ms / 1_000), time_ms, &sender).await
     });
     Ok(download::response("application/gzip", &name, pieces))
 }
 
 async fn write(
     services: &Services,
+    get: Get,
     mut archive: Archive,
     time_ms: u64,
     sender: &AnswerSender<Bytes, Status>,
@@ -118,7 +120,7 @@ async fn write(
     let frontend = services.frontend();
     let (cluster, me) = (frontend.cluster.name.clone(), frontend.cluster.me());
     let mut manifest = Manifest { cluster, asked: me.0, time_ms, nodes: Vec::new(), missing: Vec::new() };
-    let mut collecting: Vec<BoxFuture<'_, _>> = vec![of_cluster(services).map(|files| (None, files)).boxed()];
+    let mut collecting: Vec<BoxFuture<'_, _>> = vec![of_cluster(services, get).map(|files| (None, files)).boxed()];
     for node in std::iter::once(me).chain(frontend.topology.other_nodes()) {
         collecting.push(of_node(services, node).map(move |files| (Some(node.0), files)).boxed());
     }
@@ -137,17 +139,15 @@ async fn write(
     download::send(sender, archive.finish()?).await
 }
 
-async fn of_cluster(services: &Services) -> Collected {
-    let frontend = services.frontend();
-    let (head, ()) = Request::new(()).into_parts(); // no parameters
-    let sources: [(&str, BoxFuture<'_, Result<String, Refused>>); 7] = [
-        ("events.jsonl", events(frontend).boxed()),
-        ("status.json", status::show(services, &head).boxed()),
-        ("round-trips.json", status::round_trips(services, &head).boxed()),
-        ("figures.json", figures::list(services, &head).boxed()),
-        ("keyspaces.json", status::of_keyspaces(services, &head).boxed()),
-        ("settings.json", settings::show(frontend).boxed()),
-        ("backups.json", backups::schedules(services).map(|list| Ok(to_json(&list))).boxed()),
+async fn of_cluster(services: &Services, get: Get) -> Collected {
+    let sources = [
+        ("events.jsonl", events(services.frontend()).boxed()),
+        ("status.json", get(services, "/v1/status")),
+        ("round-trips.json", get(services, "/v1/status/round-trips")),
+        ("figures.json", get(services, "/v1/figures")),
+        ("keyspaces.json", get(services, "/v1/status/keyspaces")),
+        ("settings.json", get(services, "/v1/settings")),
+        ("backups.json", get(services, "/v1/backups/schedules")),
     ];
     let (paths, texts): (Vec<_>, Vec<_>) =
         sources.into_iter().map(|(path, text)| (path, timeout(FILE_MAX, text))).unzip();

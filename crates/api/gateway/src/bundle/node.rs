@@ -10,10 +10,10 @@ use quorate_runtime::{clock, flight};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::super::error::Refused;
-use super::super::{chains, nodes};
 use super::File;
+use crate::known::{chains, nodes};
 use crate::pages;
+use crate::refusal::Refused;
 use crate::service::Services;
 use crate::survey::Question;
 
@@ -26,7 +26,7 @@ const BROKEN_BYTES_MAX: u64 = 1 << 20;
 /// Asks a node for some of its files.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(in crate::v1) enum Part {
+pub(crate) enum Part {
     Release,
     Config,
     Log,
@@ -73,8 +73,8 @@ impl Part {
             }
             Self::Log => quorate_logging::recent_lines(),
             Self::Metrics => pages::metrics(frontend).await,
-            Self::Nodes => nodes::list(frontend).await?,
-            Self::Chains => chains::list(frontend).await?,
+            Self::Nodes => pages::to_json(&nodes::known(frontend).await?),
+            Self::Chains => pages::to_json(&chains::known(frontend).await?),
             Self::Flight => {
                 let data = config(frontend)?.data.clone();
                 return Ok(offload(move || running_recorders(&data)).await?);

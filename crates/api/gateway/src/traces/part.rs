@@ -35,7 +35,7 @@ const FETCH_LEN_MAX: usize = 1_000;
 const GONE: &str = "it does not have the recording: it has started again, or was not reached when the recording began";
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(in crate::v1) struct Start {
+pub(crate) struct Start {
     pub id: String,
     pub steps_max: usize,
     pub duration: Duration,
@@ -63,7 +63,7 @@ impl Question for Start {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(in crate::v1) struct Await {
+pub(crate) struct Await {
     pub id: String,
     pub event: Awaited,
     pub after: String,
@@ -101,7 +101,7 @@ impl Question for Await {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(in crate::v1) struct Hold(pub String);
+pub(crate) struct Hold(pub String);
 
 impl Question for Hold {
     const NAME: &'static str = "trace.hold";
@@ -113,10 +113,10 @@ impl Question for Hold {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(in crate::v1) struct End(pub String);
+pub(crate) struct End(pub String);
 
 #[derive(Serialize, Deserialize)]
-pub(in crate::v1) struct Ended {
+pub(crate) struct Ended {
     pub extent: Extent,
     /// The node's chip clock when it answered.
     pub now_ns: u64,
@@ -133,7 +133,7 @@ impl Question for End {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(in crate::v1) struct Fetch {
+pub(crate) struct Fetch {
     pub id: String,
     pub skipped: usize,
 }
@@ -148,7 +148,7 @@ impl Question for Fetch {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(in crate::v1) struct Forget(pub String);
+pub(crate) struct Forget(pub String);
 
 impl Question for Forget {
     const NAME: &'static str = "trace.forget";

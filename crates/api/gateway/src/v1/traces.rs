@@ -1,36 +1,26 @@
 //! `/v1/traces`: records the steps of all nodes for a few seconds, and says which of them happened before which.
-//!
-//! | file | what |
-//! |------|------|
-//! | `recording` | the node that a client asks starts all nodes, and fetches their steps |
-//! | `part` | what each node does for that |
-//! | `kept` | the recording node keeps the trace, and answers for it |
-//!
-//! The id of a trace names that node, so any node passes a request on to it. Nothing here needs a leader or a majority.
-
-mod kept;
-mod part;
-mod recording;
 
 use std::time::Duration;
 
 use http::StatusCode;
-use http::request::Parts;
-use quorate_events::{Filter, Severity, time_text};
 use quorate_model::NodeId;
 use quorate_timing::duration;
-use quorate_traces::{EXCERPT_STEPS_MAX, Focus, Request, Selection, Summary};
+use quorate_traces::{EXCERPT_STEPS_MAX, Excerpt, Focus, Relation, Selection};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::error::Refused;
+use super::content::{Empty, Reply, Served};
 use super::page;
+use super::parameter::{LIMIT, Parameter, in_path, query};
+use super::permission::Needs;
+use super::request::Head;
 use super::request::{Query, text};
-use crate::pages::to_json;
+use super::route::routes;
+use crate::refusal::{Code, Refused};
 use crate::service::Services;
 use crate::survey::{SilentNode, ask, ask_all};
-use kept::Wanted;
-pub(super) use kept::{List, Look};
-pub(super) use part::{Await, End, Fetch, Forget, Hold, Start};
+use crate::traces::{self, Awaited, List, Look, RequestList, TraceRow, Wanted, unknown};
+use quorate_control::auth::Resource;
 
 /// The path of the list.
 pub const PATH: &str = "/v1/traces";
@@ -46,56 +36,101 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 const LOOK_TIMEOUT: Duration = Duration::from_secs(10);
 
+const TRACE: Parameter = in_path("trace", "The id of the trace, or `latest`.").example("latest");
+
+routes! {
+    |services, name, head, body|
+
+    /// List the live traces that the nodes keep.
+    listTraces: GET "/v1/traces" -> TraceList {
+        needs: Needs::List(Resource::Node),
+        run: list(services),
+    }
+
+    /// Record the steps and messages of all nodes.
+    ///
+    /// Answers as soon as the nodes record. It needs no majority. 409 while another trace is being recorded.
+    recordTrace: POST "/v1/traces" (NewTrace) -> TraceRow {
+        needs: Needs::Diagnose("record traces"),
+        run: record(services, body.json().await?),
+        example: r#"{"duration": "100ms"}"#,
+    }
+
+    /// Show what a trace holds.
+    showTrace: GET "/v1/traces/{trace}" -> TraceRow {
+        needs: Needs::List(Resource::Node),
+        run: show(services, name, head),
+        parameters: &[TRACE, query("wait", "How long to wait until it is done, like `20s`. More than a minute counts as one.")],
+    }
+
+    /// Forget a trace, and end its recording.
+    deleteTrace: DELETE "/v1/traces/{trace}" -> Empty {
+        needs: Needs::Diagnose("record traces"),
+        run: delete(services, name),
+        parameters: &[TRACE],
+    }
+
+    /// End a recording early, and wait for its steps.
+    stopTrace: POST "/v1/traces/{trace}/stop" -> TraceRow {
+        needs: Needs::Diagnose("record traces"),
+        run: stop(services, name),
+        parameters: &[TRACE],
+    }
+
+    /// List the requests of clients in a trace.
+    ///
+    /// Answer: the requests, slowest first, and last those that had not ended.
+    listTraceRequests: GET "/v1/traces/{trace}/requests" -> RequestList {
+        needs: Needs::List(Resource::Node),
+        run: requests(services, name, head),
+        parameters: &[
+            TRACE,
+            query("call", "Only calls that contain this text, whatever the case."),
+            LIMIT,
+            query("offset", "How many to leave out.").at_least(0),
+        ],
+    }
+
+    /// Get some steps of a trace, as a space-time diagram.
+    drawTrace: GET "/v1/traces/{trace}/diagram" -> Excerpt {
+        needs: Needs::List(Resource::Node),
+        run: diagram(services, name, head),
+        parameters: &[
+            TRACE,
+            query("request", "The way of the request that arrived in this step.").at_least(1),
+            query("around", "The second around this step, or as much of it as `limit` allows.").at_least(1),
+            query("first", "The least number of a step.").at_least(1),
+            query("last", "The highest number of a step.").at_least(1),
+            query("heartbeats", "Whether leases, pings and their alarms are shown. By default they are, except with `request`.").flag(),
+            query("keyspace", "Only the loops of this keyspace."),
+            query("limit", "The most steps.").between(1, 2_000).default("200"),
+        ],
+    }
+
+    /// Say whether one step of a trace happened before another.
+    orderTraceSteps: GET "/v1/traces/{trace}/order" -> Relation {
+        needs: Needs::List(Resource::Node),
+        run: order(services, name, head),
+        parameters: &[
+            TRACE,
+            query("first", "The number of a step.").at_least(1).required(),
+            query("second", "The number of another.").at_least(1).required(),
+        ],
+    }
+}
+
 /// What to record.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct TraceWish {
+pub struct NewTrace {
     /// For how long, like `3s`. With `until`: how much to keep before the event.
     pub duration: Option<String>,
     /// Record until such an event happens.
     pub until: Option<Awaited>,
 }
 
-/// The event that a recording waits for. The default is any event.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Awaited {
-    /// A kind, or a group of kinds.
-    pub kind: Option<String>,
-    /// The least severity.
-    pub severity: Option<Severity>,
-}
-
-/// A trace, without its steps.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct TraceRow {
-    /// The node that keeps it, and when that node was asked for it.
-    pub id: String,
-    /// How far it is.
-    pub state: TraceState,
-    /// The time from which its steps are counted, by the wall clock of that node.
-    pub began: String,
-    /// What it holds; empty until it is done.
-    #[serde(flatten)]
-    pub summary: Summary,
-    /// The nodes whose steps are missing.
-    pub unanswered: Vec<SilentNode>,
-}
-
-/// How far a trace is.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum TraceState {
-    /// The nodes record for some time.
-    Recording,
-    /// The nodes record until an event happens.
-    Waiting,
-    /// Its steps can be looked at.
-    Done,
-}
-
 /// The traces of all nodes.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TraceList {
     /// Newest first.
     pub traces: Vec<TraceRow>,
@@ -103,36 +138,11 @@ pub struct TraceList {
     pub unanswered: Vec<SilentNode>,
 }
 
-/// Some of the requests in a trace.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct RequestList {
-    /// Slowest first, and last those that had not ended.
-    pub requests: Vec<Request>,
-    /// How many there are on all pages.
-    pub count: usize,
-    /// The path of the next page.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub next: Option<String>,
+async fn list(services: &Services) -> Served<TraceList> {
+    Ok(Reply::of(&all(services).await))
 }
 
-impl Awaited {
-    fn filter(&self) -> Filter {
-        Filter { kind: self.kind.clone(), severity: self.severity, ..Filter::default() }
-    }
-}
-
-impl TraceRow {
-    fn begun(id: String, began_ms: u64, until: Option<&Awaited>, unanswered: Vec<SilentNode>) -> Self {
-        let state = if until.is_some() { TraceState::Waiting } else { TraceState::Recording };
-        Self { id, state, began: time_text(began_ms), summary: Summary::default(), unanswered }
-    }
-}
-
-pub(super) async fn list(services: &Services) -> String {
-    to_json(&all(services).await)
-}
-
-pub(super) async fn record(services: &Services, wish: TraceWish) -> Result<String, Refused> {
+async fn record(services: &Services, wish: NewTrace) -> Served<TraceRow> {
     let duration = wish.duration.as_deref().map(duration::seconds).transpose();
     let duration = duration.map_err(|why| Refused::bad_request(format!("`duration`: {why}")))?;
     let duration = duration.unwrap_or(DURATION_DEFAULT);
@@ -143,28 +153,28 @@ pub(super) async fn record(services: &Services, wish: TraceWish) -> Result<Strin
         event.filter().check().map_err(Refused::bad_request)?;
     }
     // A client that leaves must not leave nodes behind that record for nobody.
-    let started = tokio::spawn(recording::start(services.clone(), duration, wish.until)).await;
+    let started = tokio::spawn(traces::start(services.clone(), duration, wish.until)).await;
     let row = started.map_err(|_| Refused::from(quorate_frontend::Error::Stopped))??;
-    Ok(to_json(&row))
+    Ok(Reply::of(&row))
 }
 
-pub(super) async fn show(services: &Services, id: &str, head: &Parts) -> Result<String, Refused> {
-    let query = Query::of(head, &["wait"])?;
+async fn show(services: &Services, id: &str, head: &Head) -> Served<TraceRow> {
+    let query = Query::of(head)?;
     let wait = query.get("wait").map(|wait| duration::seconds(&text(wait))).transpose();
     let wait = wait.map_err(|why| Refused::bad_request(format!("`wait`: {why}")))?;
     look(services, id, Wanted::Show { wait: wait.unwrap_or_default().min(WAIT_MAX) }).await
 }
 
-pub(super) async fn stop(services: &Services, id: &str) -> Result<String, Refused> {
+async fn stop(services: &Services, id: &str) -> Served<TraceRow> {
     look(services, id, Wanted::Stop { wait: WAIT_MAX }).await
 }
 
-pub(super) async fn delete(services: &Services, id: &str) -> Result<String, Refused> {
+async fn delete(services: &Services, id: &str) -> Served<Empty> {
     look(services, id, Wanted::Delete { wait: WAIT_MAX }).await
 }
 
-pub(super) async fn requests(services: &Services, id: &str, head: &Parts) -> Result<String, Refused> {
-    let query = Query::of(head, &["call", "limit", "offset"])?;
+async fn requests(services: &Services, id: &str, head: &Head) -> Served<RequestList> {
+    let query = Query::of(head)?;
     let call = query.get("call").map(|call| text(call));
     let limit = page::limit(&query)? as usize;
     let offset = query.number("offset", 0..=u32::MAX.into())?.unwrap_or(0) as usize;
@@ -173,8 +183,8 @@ pub(super) async fn requests(services: &Services, id: &str, head: &Parts) -> Res
     look(services, &id, Wanted::Requests { call, offset, limit, next }).await
 }
 
-pub(super) async fn diagram(services: &Services, id: &str, head: &Parts) -> Result<String, Refused> {
-    let query = Query::of(head, &["request", "around", "first", "last", "heartbeats", "keyspace", "limit"])?;
+async fn diagram(services: &Services, id: &str, head: &Head) -> Served<Excerpt> {
+    let query = Query::of(head)?;
     let request = step(&query, "request")?;
     let around = step(&query, "around")?;
     let focus = match (request, around) {
@@ -197,8 +207,8 @@ pub(super) async fn diagram(services: &Services, id: &str, head: &Parts) -> Resu
     look(services, id, Wanted::Diagram(Selection { focus, first, last, has_heartbeats, keyspace, limit })).await
 }
 
-pub(super) async fn order(services: &Services, id: &str, head: &Parts) -> Result<String, Refused> {
-    let query = Query::of(head, &["first", "second"])?;
+async fn order(services: &Services, id: &str, head: &Head) -> Served<Relation> {
+    let query = Query::of(head)?;
     let first = step(&query, "first")?;
     let second = step(&query, "second")?;
     let why = || Refused::bad_request("give the numbers of two steps, as `first` and `second`");
@@ -227,7 +237,7 @@ async fn resolve(services: &Services, id: &str) -> Result<String, Refused> {
 }
 
 /// Asks the node that keeps a trace.
-async fn look(services: &Services, id: &str, wanted: Wanted) -> Result<String, Refused> {
+async fn look<T>(services: &Services, id: &str, wanted: Wanted) -> Served<T> {
     let id = resolve(services, id).await?;
     let frontend = services.frontend();
     let is_known = |node: &NodeId| *node == frontend.cluster.me() || frontend.topology.other_nodes().contains(node);
@@ -238,7 +248,8 @@ async fn look(services: &Services, id: &str, wanted: Wanted) -> Result<String, R
     };
     let answer = ask(services, node, Look { id: id.clone(), wanted }, wait + LOOK_TIMEOUT).await;
     let answer = answer.map_err(|why| Refused::unavailable(format!("node {} has trace {id}, and {why}", node.0)))?;
-    answer.map_err(|(status, why)| Refused(StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY), why))
+    let refused = |(status, why)| Refused(StatusCode::from_u16(status).map_or(Code::Internal, Code::of), why);
+    answer.map(Reply::encoded).map_err(refused)
 }
 
 /// The node in an id, and the time at which that node was asked.
@@ -247,13 +258,4 @@ fn parts_of(id: &str) -> Option<(NodeId, u64)> {
     let node = node.parse().ok()?;
     let asked_ms = asked_ms.parse().ok()?;
     Some((NodeId(node), asked_ms))
-}
-
-fn unknown(id: &str) -> Refused {
-    Refused::not_found(format!("there is no trace `{id}`: `quorate trace list` shows those that are kept"))
-}
-
-/// Frees many steps on another thread, since a loop may share this one.
-fn drop_elsewhere(steps: impl Send + 'static) {
-    tokio::task::spawn_blocking(move || drop(steps));
 }

@@ -12,9 +12,9 @@ use tokio::time::{sleep, timeout};
 
 use super::{RequestList, TraceRow, TraceState};
 use crate::pages::to_json;
+use crate::refusal::Refused;
 use crate::service::Services;
 use crate::survey::{Question, SilentNode};
-use crate::v1::error::Refused;
 
 /// How long a trace is kept.
 const KEPT_FOR: Duration = Duration::from_secs(3_600);
@@ -98,7 +98,7 @@ fn traces() -> MutexGuard<'static, Vec<Arc<Kept>>> {
 
 /// Which traces does the node have?
 #[derive(Clone, Serialize, Deserialize)]
-pub(in crate::v1) struct List;
+pub(crate) struct List;
 
 impl Question for List {
     const NAME: &'static str = "trace.list";
@@ -111,13 +111,13 @@ impl Question for List {
 
 /// A client's request about one trace of the node.
 #[derive(Clone, Serialize, Deserialize)]
-pub(in crate::v1) struct Look {
+pub(crate) struct Look {
     pub id: String,
     pub wanted: Wanted,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(in crate::v1) enum Wanted {
+pub(crate) enum Wanted {
     Show {
         wait: Duration,
     },
@@ -144,7 +144,7 @@ impl Question for Look {
     type Answer = Result<String, (u16, String)>;
 
     async fn answer(self, _: &Services) -> Result<Self::Answer, String> {
-        Ok(self.look().await.map_err(|Refused(status, why)| (status.as_u16(), why)))
+        Ok(self.look().await.map_err(|Refused(code, why)| (code.status().as_u16(), why)))
     }
 }
 

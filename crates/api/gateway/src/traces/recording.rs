@@ -16,9 +16,9 @@ use tokio::time::sleep;
 use super::kept::{self, Kept};
 use super::part::{AWAIT_MAX, Await, End, Ended, Fetch, Forget, Hold, Start};
 use super::{Awaited, TraceRow};
+use crate::refusal::Refused;
 use crate::service::Services;
 use crate::survey::{SilentNode, ask, ask_all};
-use crate::v1::error::Refused;
 
 /// The most steps that one node records.
 const NODE_STEPS_MAX: usize = 50_000;
@@ -34,7 +34,7 @@ const SWITCH_TIMEOUT: Duration = Duration::from_secs(2);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Starts a recording, and returns as soon as all nodes that answer are recording.
-pub(super) async fn start(services: Services, duration: Duration, until: Option<Awaited>) -> Result<TraceRow, Refused> {
+pub(crate) async fn start(services: Services, duration: Duration, until: Option<Awaited>) -> Result<TraceRow, Refused> {
     let frontend = services.frontend();
     let began_ms = clock::wall_ms();
     let id = format!("{}-{began_ms}", frontend.cluster.me().0);
