@@ -4,7 +4,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from rig import ROOT, Cluster, Process, free_port, run, until, workspace
+import pytest
+from rig import ROOT, Cluster, Process, free_port, leniency, run, until, workspace
 
 
 def python(code):
@@ -48,3 +49,15 @@ def test_a_cluster_with_tls_and_users_survives_a_restart(binary, folder, ca):
     cluster.quorate("put", "a", 1)
     cluster[1].restart()
     assert cluster[1].do("GET /v1/kv/a").text == "1"
+
+
+def test_a_file_that_is_not_listed_as_lenient_has_the_real_defaults(binary, folder):
+    assert leniency.parent_folder() is None
+    assert "failover_min_ms" not in Cluster(binary, folder, 1)[0].config.read_text()
+
+
+@pytest.mark.parametrize("settings", ["", "bounds.progress_ms = 200", "auth.bcrypt_cost = 4\n[bounds]\nprogress_ms = 200", "[workflows]"])
+def test_a_lenient_node_is_patient_whatever_its_other_settings(binary, folder, monkeypatch, settings):
+    monkeypatch.setattr(leniency, "is_on", True)
+    [node] = Cluster(binary, folder, 1, settings=settings).up()
+    assert leniency.FAILOVER_MIN in node.config.read_text()

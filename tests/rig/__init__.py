@@ -1,4 +1,4 @@
-"""What the end-to-end tests, the suites in conformance/ and the benchmarks share. Only `plugin` needs more than Python's standard library.
+"""What the end-to-end tests, the suites in conformance/ and the benchmarks share. Only the plugins need more than Python's standard library.
 
 | module       | has                                                         |
 |--------------|-------------------------------------------------------------|
@@ -16,6 +16,8 @@
 | `moto`       | `Moto`: an emulator of AWS's services                       |
 | `waiting`    | `until`                                                     |
 | `plugin`     | options, marks, fixtures and the summary for pytest         |
+| `schedule`   | the order of the tests, and how long each took              |
+| `leniency`   | folders in memory and patient nodes, for some files         |
 """
 
 from .client import UNREACHABLE, Answer, Client, b64

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from .client import Client
+from .leniency import with_patience
 from .network import Network
 from .pki import Authority
 from .ports import HOST, free_port, is_listening
@@ -59,6 +60,7 @@ class Node(Client, Process):
 
     def configure(self, settings: str = "", members: Sequence[Node] | None = None) -> None:
         """Writes the given configuration. `settings` is TOML, and `members` are by default the founders."""
+        settings = with_patience(settings)
         rows = [f'{{ id = {one.number}, client = "{one.address}", peer = "{one.peer}" }}' for one in members or self.cluster.founders]
         lines = [f'cluster = "{self.cluster.name}"', f"node = {self.number}", f'data = "{self.data}"', f"member = [{', '.join(rows)}]", settings]
         self.given_config.write_text("\n".join(lines) + "\n")

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from . import leniency
 from .moto import Moto
 from .process import processes, workspace
 from .programs import TARGET, locked, prebuilt
@@ -27,6 +28,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--logs", default=TARGET / "tests/logs", help="the folder that gets the logs of each failed test (default: target/tests/logs)")
     parser.addoption("--release", action="append", default=[], metavar="COMMIT=PATH", help="the program of an earlier commit (default: built once)")
     parser.addoption("--seed", type=int, help="for the tests that draw their faults at random")
+    parser.addini("lenient", type="linelist", help="patterns for the files whose tests get folders in memory and patient nodes")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -97,6 +99,13 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
         with locked("entrance"):
             running.enter_context(locked("machine", fcntl.LOCK_EX if item.get_closest_marker("quiet") else fcntl.LOCK_SH))
         return (yield)
+
+
+@pytest.hookimpl(tryfirst=True)  # before the fixtures make their folders
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """A test that measures time or runs for long keeps the real defaults, also in a `lenient` file."""
+    is_listed = any(item.path.match(pattern) for pattern in item.config.getini("lenient"))
+    leniency.is_on = is_listed and not item.get_closest_marker("quiet") and not item.get_closest_marker("long")
 
 
 @pytest.hookimpl(wrapper=True)

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
-from . import ports
+from . import leniency, ports
 from .waiting import PATIENCE_S, until
 
 P = TypeVar("P", bound="Process")
@@ -149,7 +149,7 @@ class Process:
 def workspace() -> Iterator[Path]:
     """A temporary folder. At its end, each `Process` that was made meanwhile is killed, and each port that was claimed meanwhile is free."""
     earlier_processes, earlier_claims = len(processes), len(ports.claims)
-    folder = Path(tempfile.mkdtemp(prefix="quorate-"))
+    folder = Path(tempfile.mkdtemp(prefix="quorate-", dir=leniency.parent_folder()))
     folder.chmod(0o755)  # nginx and PostgreSQL give up root
     folders.append(folder)
     os.environ["XDG_STATE_HOME"] = str(folder / "state")  # where proxies store their services
