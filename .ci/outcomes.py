@@ -1,15 +1,16 @@
-"""Reads the log of a step of `.ci/run`.
-
-    outcomes.py counts LOG      how many tests passed, failed and were skipped
-    outcomes.py skips LOG       a line for each test that was skipped or tried again
-    outcomes.py failures LOG    the tests that failed, and the lines that say why
+"""Reads what a step has left: its log, and beside it the JSON in which pytest has each test.
 
 It knows the output of `cargo test`, and our own lines `NAME: N passed, N failed, N skipped`, `SKIPPED TEST: why` and `RETRIED TEST: why`.
 """
 
-import pathlib
+from __future__ import annotations
+
+import json
 import re
-import sys
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple
 
 TOTALS = (
     re.compile(r"test result: \S+ (\d+) passed; (\d+) failed; (\d+) ignored"),
@@ -19,6 +20,50 @@ TOTALS = (
 #: What pytest and `cargo test` say about a failure, and how many such lines of a step are shown.
 FAILURE = re.compile(r"(FAILED |ERROR |E  |\S+\.py:\d+: |test .* FAILED$|thread .* panicked at )")
 FAILURE_LINES_MAX = 24
+
+
+class Test(NamedTuple):
+    name: str
+    #: "passed", "failed" or "skipped".
+    outcome: str
+    wall_s: float
+    cpu_s: float
+
+
+@dataclass
+class Outcome:
+    log: Path
+    lines: list[str]
+    wall_s: float
+    cpu_s: float
+    passed: int
+    failed: int
+    skipped: int
+    #: Only pytest tells these.
+    tests: list[Test]
+    have_all_tests_run: bool
+
+    def verdicts(self, parts: Iterable[str]) -> dict[str, bool]:
+        """Whether each part of the step has passed. One file of tests can pass while another fails."""
+        failing = {test.name.partition("::")[0] for test in self.tests if test.outcome == "failed"}
+        are_failures_known = self.have_all_tests_run and bool(failing)
+        return {part: not self.failed or (are_failures_known and part not in failing) for part in parts}
+
+
+def read(log: Path, status: int, wall_s: float, cpu_s: float) -> Outcome:
+    lines = log.read_text(errors="replace").splitlines()
+    passed, failed, skipped = counts(lines)
+    # A step without tests is one itself; one that failed without saying which test did, too.
+    if passed + failed + skipped == 0 and status == 0:
+        passed = 1
+    if failed == 0 and status != 0:
+        failed = 1
+    try:
+        told = json.loads(log.with_suffix(".json").read_text())
+    except (OSError, ValueError):
+        told = {"is_complete": False, "tests": {}}
+    tests = [Test(name, **test) for name, test in told["tests"].items()]
+    return Outcome(log, lines, wall_s, cpu_s, passed, failed, skipped, tests, told["is_complete"])
 
 
 def counts(lines: list[str]) -> list[int]:
@@ -42,15 +87,26 @@ def failures(lines: list[str]) -> list[str]:
     return shown if len(shown) <= FAILURE_LINES_MAX else shown[:half] + shown[-half:]
 
 
-def main() -> None:
-    question, log = sys.argv[1:]
-    lines = pathlib.Path(log).read_text(errors="replace").splitlines()
-    if question == "counts":
-        print(*counts(lines))
-    else:
-        for line in skips(lines) if question == "skips" else failures(lines):
-            print(line)
+def rust_programs(lines: list[str]) -> list[tuple[float, str]]:
+    """How long each test program of `cargo test` ran. A stable toolchain does not time single tests, but names those that take over a minute."""
+    programs: list[tuple[float, str]] = []
+    name = ""
+    slow: list[str] = []
+    for line in lines:
+        if found := re.match(r"\s+Running .*\((\S+)\)$", line):
+            name, slow = source_of(Path(found[1])), []
+        elif found := re.match(r"\s+(Doc-tests \S+)$", line):
+            name, slow = found[1], []
+        elif found := re.match(r"test (\S+) has been running for over", line):
+            slow.append(found[1])
+        elif found := re.match(r"test result: .* finished in ([\d.]+)s", line):
+            programs.append((float(found[1]), f"{name} (over a minute: {', '.join(slow)})" if slow else name))
+    return programs
 
 
-if __name__ == "__main__":
-    main()
+def source_of(program: Path) -> str:
+    """The first source of a test program. Several programs are called `all`, and only cargo's list of their sources tells them apart."""
+    try:
+        return program.with_suffix(".d").read_text().split()[1]
+    except (OSError, IndexError):
+        return program.name

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# The Python client's types and tests, and the style of all Python in the repository (`ruff.toml`). It needs python3 with venv, and installs
-# the rest into `target/python`. The tests start servers on free ports of loopback.
+# The Python client's types and tests, the types of `.ci/`, and the style of all Python in the repository (`ruff.toml`). It needs python3 with
+# venv, and installs the rest into `target/python`. The tests start servers on free ports of loopback.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -15,5 +15,6 @@ fi
 status=0
 "$VENV/bin/ruff" check --no-cache . || status=1
 "$VENV/bin/mypy" --strict --cache-dir "$VENV/mypy" clients/python || status=1
+"$VENV/bin/mypy" --strict --cache-dir "$VENV/mypy-ci" .ci/*.py || status=1
 python3 clients/python/tests || status=1
 exit $status
