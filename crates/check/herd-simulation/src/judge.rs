@@ -209,6 +209,7 @@ impl State {
         if events.iter().any(|(_, name)| name.ends_with("(skipped)")) {
             self.on_skipped(arn, &before);
         }
+        self.restore_skipped_pivots(arn, history);
         if described.start.machine_name == STEADY {
             self.judge_steady(arn, &events, described.status);
         }
@@ -342,7 +343,7 @@ impl State {
         for operation in operations(before).filter(is_open) {
             if !operations(&after).filter(is_open).any(|other| other["operationId"] == operation["operationId"]) {
                 let id = operation["operationId"].as_str().unwrap_or_default();
-                self.services.effects.entry(id.to_owned()).and_modify(|effect| effect.kind = Kind::Plain);
+                self.services.effects.entry(id.to_owned()).and_modify(Effect::skip);
                 self.revert(id, arn, &format!("{id}:undo"));
             }
         }

@@ -41,6 +41,18 @@ pub enum Kind {
     Plain,
     Undoable,
     Pivot,
+    /// A pivot of which the operator has said that it did not happen.
+    SkippedPivot,
+}
+
+impl Effect {
+    /// The operator answers for the step, so its execution need neither undo it nor go on after it.
+    pub fn skip(&mut self) {
+        self.kind = match self.kind {
+            Kind::Pivot | Kind::SkippedPivot => Kind::SkippedPivot,
+            Kind::Plain | Kind::Undoable => Kind::Plain,
+        };
+    }
 }
 
 /// One attempt of a task, as it arrives.
@@ -101,6 +113,21 @@ impl State {
         }
     }
 
+    /// A redrive sends a skipped pivot again, which gets its first result (rule 1). An execution whose `history` has that result is past its
+    /// pivot. The service's answer alone does not count, since it may go to an attempt that ended before the skip.
+    pub fn restore_skipped_pivots(&mut self, arn: &str, history: &str) {
+        let mut restored = Vec::new();
+        for (id, effect) in &mut self.services.effects {
+            if effect.kind == Kind::SkippedPivot && effect.owners.contains(arn) && history.contains(&result_text(id)) {
+                effect.kind = Kind::Pivot;
+                restored.push(id.clone());
+            }
+        }
+        for id in restored {
+            self.on_effect(&id, arn);
+        }
+    }
+
     fn undo(&mut self, request: &Request) -> Option<Value> {
         let (id, by) = (request.text("id"), request.text("by"));
         if self.refuses(UNDOS_REFUSED_PER_MILLE) {
@@ -154,5 +181,9 @@ impl std::fmt::Display for Request {
 }
 
 fn result_of(id: &str) -> Value {
-    json!(format!("result of {id}"))
+    json!(result_text(id))
+}
+
+fn result_text(id: &str) -> String {
+    format!("result of {id}")
 }

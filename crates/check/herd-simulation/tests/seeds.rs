@@ -28,6 +28,12 @@ fn a_seed_gives_the_same_history_twice_also_on_another_thread() {
     }
 }
 
+#[test]
+fn a_skipped_pivot_that_succeeds_after_a_redrive_may_park_its_execution() {
+    let flaw = run(4747, Settings::default()).flaw;
+    assert!(flaw.is_none(), "{flaw:?}");
+}
+
 /// Any change to the engine changes the histories, so this searches for a seed instead of naming one.
 fn assert_refuted(claim: Guarantee, mutant: Mutant) {
     let report = simulate(0..300, Settings { mutant: Some(mutant), claim: Some(claim), ..Settings::default() });
