@@ -108,7 +108,7 @@ impl World {
     pub async fn stop_node(&self, index: usize) {
         let herd = self.state().nodes[index].process.as_ref().map(|process| process.herd.clone());
         if let Some(herd) = herd.filter(|_| !matches!(self.settings.mutant, Some(Mutant::StopsAtOnce))) {
-            timeout(STOP_GRACE, herd.finish_calls()).await;
+            timeout(STOP_GRACE, herd.driver.finish_calls()).await;
         }
         self.end_node(index, "planned stops");
     }
@@ -131,7 +131,7 @@ impl World {
             let Some(Process { herd, tasks, .. }) = state.nodes[node].process.as_mut() else { return };
             let herd = herd.clone();
             tasks.spawn(async move {
-                let _ = answer.send(herd.grow(count as u32).await); // the history may be over
+                let _ = answer.send(herd.placement.grow(count as u32).await); // the history may be over
             });
         }
         let outcome = answered.await;

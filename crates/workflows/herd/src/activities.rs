@@ -10,9 +10,13 @@ use std::time::Duration;
 use quorate_states_language::execution::{ActivityTask, Input, Outage, Refusal, Step, TaskId};
 use tokio::sync::oneshot;
 
+use crate::board::Board;
 use crate::layout::Id;
+use crate::placement::Placement;
+use crate::pollers::Pollers;
+use crate::step::Steps;
 use crate::time::{Instant, sleep, timeout};
-use crate::{BACKOFF, Error, Herd, Record};
+use crate::{BACKOFF, Cluster, Error, Record};
 
 /// How long after its answer a node confirms a claim.
 const CONFIRM_AFTER: Duration = Duration::from_millis(100);
@@ -50,20 +54,29 @@ pub enum TokenError {
     TaskGone,
 }
 
-impl Herd {
+/// Hands tasks to workers that poll, and takes their answers.
+pub struct Activities {
+    pub(crate) cluster: Arc<dyn Cluster>,
+    pub(crate) board: Arc<Board>,
+    pub(crate) placement: Arc<Placement>,
+    pub(crate) steps: Arc<Steps>,
+    pub(crate) pollers: Arc<Pollers>,
+}
+
+impl Activities {
     /// Waits for a task of the activity. Dropping the future loses no task.
     ///
     /// # Errors
     /// See [`Error`].
     pub async fn poll(
-        &self,
+        self: &Arc<Self>,
         activity_arn: &str,
         worker: Option<String>,
         wait: Duration,
     ) -> Result<Option<Claimed>, Error> {
         let activity = Id::of(activity_arn);
-        let _poller = self.poller(activity, worker.clone());
-        let (until, polling) = (Instant::now() + wait, self.0.board.polling(activity));
+        let _poller = self.pollers.poller(activity, worker.clone());
+        let (until, polling) = (Instant::now() + wait, self.board.polling(activity));
         let (mut skip, mut backoff) = (0, BACKOFF);
         loop {
             let Some((id, task)) = polling.take(skip) else {
@@ -73,7 +86,7 @@ impl Herd {
                 continue;
             };
             let (answer, answered) = oneshot::channel();
-            tokio::spawn(self.clone().claim(id, task, worker.clone(), answer));
+            tokio::spawn(Arc::clone(self).claim(id, task, worker.clone(), answer));
             match answered.await {
                 Ok(Ok(Some((claimed, receipt)))) => {
                     let _ = receipt.send(()); // only a node that stops has nobody waiting for it
@@ -85,14 +98,15 @@ impl Herd {
             if Instant::now() >= until {
                 return Ok(None);
             }
-            skip = (self.random() % SPREAD) as usize;
+            skip = (self.cluster.random() % SPREAD) as usize;
         }
     }
 
-    async fn claim(self, id: Id, task: TaskId, worker: Option<String>, answer: oneshot::Sender<Handover>) {
+    async fn claim(self: Arc<Self>, id: Id, task: TaskId, worker: Option<String>, answer: oneshot::Sender<Handover>) {
         let claim = move |record: &mut Record, step: &mut Step<'_>| record.claim(task, worker.clone(), step);
-        let claimed = self.step(id, Arc::new(claim)).await.map(|stepped| stepped.and_then(|(_, claimed)| claimed.ok()));
-        self.0.board.end_claim(self.shard_on_board(id), id, task);
+        let claimed =
+            self.steps.step(id, Arc::new(claim)).await.map(|stepped| stepped.and_then(|(_, claimed)| claimed.ok()));
+        self.board.end_claim(self.placement.shard_on_board(id), id, task);
         let is_claimed = matches!(claimed, Ok(Some(_)));
         let (receipt, received) = oneshot::channel();
         // A poll that has left drops the receipt.
@@ -112,7 +126,7 @@ impl Herd {
             Ok(())
         };
         let (until, mut backoff) = (Instant::now() + Duration::from_millis(UNCONFIRMED_MS_MAX), BACKOFF);
-        while self.step(id, Arc::new(settle)).await.is_err() && Instant::now() < until {
+        while self.steps.step(id, Arc::new(settle)).await.is_err() && Instant::now() < until {
             sleep(backoff.next_pause()).await;
         }
     }
@@ -132,7 +146,7 @@ impl Herd {
             record.confirm(task);
             Ok(())
         };
-        Ok(match self.step(id, Arc::new(answer)).await? {
+        Ok(match self.steps.step(id, Arc::new(answer)).await? {
             Some((_, Ok(()))) => Ok(()),
             Some((_, Err(Refusal::TaskGone))) => Err(TokenError::TaskGone),
             _ => Err(TokenError::NoExecution),

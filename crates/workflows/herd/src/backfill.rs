@@ -12,10 +12,11 @@ use quorate_kv::Range;
 use quorate_model::Feature;
 
 use crate::layout::{self, Id};
+use crate::step::Steps;
 use crate::store::Shard;
 use crate::stream::first_of;
 use crate::time::{Instant, sleep};
-use crate::{Error, Herd};
+use crate::{Cluster, Error};
 
 /// The time between two rounds.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -34,8 +35,14 @@ pub(crate) struct Round {
     pub failure: Option<(Id, Error)>,
 }
 
-impl Herd {
-    pub(crate) async fn backfill_regularly(&self, shard: &Shard) {
+/// Indexes the executions of a shard that have no indexes.
+pub(crate) struct Backfill {
+    pub cluster: Arc<dyn Cluster>,
+    pub steps: Arc<Steps>,
+}
+
+impl Backfill {
+    pub async fn backfill_regularly(&self, shard: &Shard) {
         let (index, mut failed_rounds) = (shard.index, 0);
         loop {
             sleep(INTERVAL).await;
@@ -55,16 +62,16 @@ impl Herd {
     }
 
     /// One execution that fails does not keep the others from their indexes.
-    pub(crate) async fn backfill(&self, shard: &Shard) -> Result<Round, Error> {
+    pub async fn backfill(&self, shard: &Shard) -> Result<Round, Error> {
         let (mut span, mut round) = (layout::unindexed_summaries(), Round::default());
-        if !Feature::ThirdExecutions.is_on(self.0.cluster.level()) {
+        if !Feature::ThirdExecutions.is_on(self.cluster.level()) {
             return Ok(round);
         }
         loop {
             let began = Instant::now();
             let some = shard.range(Range { keys_only: true, ..first_of(span.clone(), AT_ONCE) }).await?;
             let Some(last) = some.last() else { return Ok(round) };
-            let steps = some.iter().map(|kv| self.step(Id::at_end(&kv.key), Arc::new(|_, _| Ok(()))));
+            let steps = some.iter().map(|kv| self.steps.step(Id::at_end(&kv.key), Arc::new(|_, _| Ok(()))));
             let outcomes = join_all(steps).await;
             for (kv, stepped) in some.iter().zip(outcomes) {
                 match stepped {

@@ -1,7 +1,7 @@
 //! Makes one call of an execution's agenda, again and again while the cluster is in the way.
 
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -11,14 +11,17 @@ use quorate_states_language::execution::{Call, CallFailure, Callee, JOB_PREFIX, 
 use serde_json::{Value, json};
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::children::Iteration;
+use crate::children::Children;
 use crate::layout::Id;
-use crate::operations::Owner;
+use crate::operations::{Operations, Owner};
+use crate::outages::Pulse;
+use crate::places::Places;
 use crate::spool::Spool;
+use crate::step::Iteration;
 use crate::store::Shard;
 use crate::terms::Tenure;
 use crate::time::{Instant, sleep};
-use crate::{BACKOFF, Error, Herd, Invocation, LockHolder, Program, lock};
+use crate::{BACKOFF, Cluster, Error, Invocation, LockHolder, Program, Tasks, lock};
 
 /// How long a runner or a call pauses after it broke.
 pub(crate) const BROKEN_PAUSE: Duration = Duration::from_secs(30);
@@ -51,9 +54,19 @@ pub(crate) enum Delay {
     Until(Instant),
 }
 
-impl Herd {
+/// Makes the calls of all runners of this node.
+pub(crate) struct Calls {
+    pub cluster: Arc<dyn Cluster>,
+    pub pulse: Arc<Pulse>,
+    pub operations: Arc<Operations>,
+    pub children: Arc<Children>,
+    pub tasks: OnceLock<Arc<dyn Tasks>>,
+    pub places: Places,
+}
+
+impl Calls {
     /// Makes a call until it has an outcome.
-    pub(crate) async fn make_call(&self, caller: &Caller, task: TaskId, call: Call, delay: &Mutex<Delay>) -> Ending {
+    pub async fn make_call(&self, caller: &Caller, task: TaskId, call: Call, delay: &Mutex<Delay>) -> Ending {
         let mut admission = std::pin::pin!(self.admit(caller, &call));
         let _place = match admission.as_mut().now_or_never() {
             Some(place) => place,
@@ -71,7 +84,7 @@ impl Herd {
         let (mut backoff, begun) = (BACKOFF, Instant::now());
         loop {
             match AssertUnwindSafe(self.call(caller, task, call.clone())).catch_unwind().await {
-                Ok(Ok(Err(failure))) if failure.is_of_connection() && self.0.pulse.has_stalled_since(begun) => {
+                Ok(Ok(Err(failure))) if failure.is_of_connection() && self.pulse.has_stalled_since(begun) => {
                     return Ending::Interrupted(failure);
                 }
                 Ok(Ok(outcome)) => return Ending::Returned(outcome),
@@ -85,13 +98,13 @@ impl Herd {
     async fn admit(&self, caller: &Caller, call: &Call) -> Option<OwnedSemaphorePermit> {
         let is_of_task = matches!(call, Call::Invoke { .. } | Call::Lock { .. } | Call::RunChild { .. });
         if let Some(author) = caller.program.author.as_deref().filter(|_| is_of_task) {
-            let _turn = self.0.places.of_author(author).acquire_owned().await;
+            let _turn = self.places.of_author(author).acquire_owned().await;
             while let Err(wait) = self.tasks().admit(author) {
                 sleep(wait).await;
             }
         }
         let Call::Invoke { resource, .. } = call else { return None };
-        Callee::of(resource).is_external().then(|| self.0.places.of(resource))?.acquire_owned().await.ok()
+        Callee::of(resource).is_external().then(|| self.places.of(resource))?.acquire_owned().await.ok()
     }
 
     /// Turns a job away before it is submitted, if the next head might not be able to follow it.
@@ -100,7 +113,7 @@ impl Herd {
         if !is_sync || Callee::of(resource) != Callee::Aws {
             return Ok(());
         }
-        let level = self.wait_for_level(Feature::Jobs.level()).await;
+        let level = self.cluster.wait_for_level(Feature::Jobs.level()).await;
         if Feature::Jobs.is_on(level) {
             return Ok(());
         }
@@ -138,26 +151,28 @@ impl Herd {
             {
                 tasks.stop_job(handle, caller.program.author.clone()).await
             }
-            Call::AwaitExecution(arn) => return self.outcome_of(&arn).await,
-            Call::StopExecution(arn) => self.stop(&arn).await.map(|()| Value::Null)?,
+            Call::AwaitExecution(arn) => return self.children.outcome_of(&arn).await,
+            Call::StopExecution(arn) => self.children.stop(&arn).await.map(|()| Value::Null)?,
             Call::StopNested { operation_id, attempt, arn, parameters } => {
                 let (service, operation) = ("states".to_owned(), "startExecution".to_owned());
                 let resource = Resource::Service { service, operation, pattern: Pattern::Sync };
-                self.stop_nested(caller.invocation(resource, parameters, operation_id, attempt), arn).await?
+                self.children
+                    .stop_nested(tasks, caller.invocation(resource, parameters, operation_id, attempt), arn)
+                    .await?
             }
             Call::RunChild { map_run_arn, name, start_at, input, is_express, redrives } => {
                 let start = Start { input, start_at: Some(start_at), ..caller.start.of_child(&map_run_arn, name) };
                 let program = Arc::clone(&caller.program);
                 let child = Iteration { start, program, map_run_arn, is_express, call: task };
-                return self.run_iteration(child, redrives.then(|| format!("{}-{task}", caller.id))).await;
+                return self.children.run_iteration(child, redrives.then(|| format!("{}-{task}", caller.id))).await;
             }
             Call::StopChild { map_run_arn, name, start_at: None, .. } => {
-                self.stop(&caller.start.of_child(&map_run_arn, name).arn).await.map(|()| Value::Null)?
+                self.children.stop(&caller.start.of_child(&map_run_arn, name).arn).await.map(|()| Value::Null)?
             }
             Call::StopChild { map_run_arn, name, start_at, input, is_express } => {
                 let start = Start { input, start_at, ..caller.start.of_child(&map_run_arn, name) };
                 let program = Arc::clone(&caller.program);
-                self.stop_iteration(Iteration { start, program, map_run_arn, is_express, call: task }).await?
+                self.children.stop_iteration(Iteration { start, program, map_run_arn, is_express, call: task }).await?
             }
             Call::Read(reading) => {
                 let parameters = serde_json::from_str(&reading.arguments).unwrap_or_default();
@@ -182,16 +197,20 @@ impl Herd {
                 }
             }
             Call::Begin { operation_id, arguments, affects } => {
-                return self.begin_operation(owner(), operation_id, arguments, affects).await;
+                return self.operations.begin_operation(owner(), operation_id, arguments, affects).await;
             }
             Call::Record { operation_id, state, result } => {
-                self.record_operation(owner(), operation_id, state, result).await.map(|()| Value::Null)?
+                self.operations.record_operation(owner(), operation_id, state, result).await.map(|()| Value::Null)?
             }
             Call::Lock { name, owner } => {
                 return Ok(tasks.lock(caller.holder(name, owner)).await.map(|fence| json!({ "Fence": fence })));
             }
             Call::Unlock { name, owner } => tasks.unlock(caller.holder(name, owner)).await.map(|()| Value::Null)?,
         }))
+    }
+
+    fn tasks(&self) -> &dyn Tasks {
+        &**self.tasks.get().expect("the tasks are set before the engine runs")
     }
 }
 

@@ -1,10 +1,12 @@
 //! The catalog: small documents under text keys, which the API defines. They are in the first shard.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use quorate_kv::{KeyValue, Revision, Span};
 
-use crate::store::{delete, is_at, put};
-use crate::{Error, Herd, layout};
+use crate::store::{Shards, delete, is_at, put};
+use crate::{Error, layout};
 
 /// A document of the catalog.
 #[derive(Clone, Debug)]
@@ -23,13 +25,18 @@ impl From<KeyValue> for Document {
     }
 }
 
-impl Herd {
+/// Reads and writes the documents of the API.
+pub struct Catalog {
+    pub(crate) shards: Arc<Shards>,
+}
+
+impl Catalog {
     /// Reads a document.
     ///
     /// # Errors
     /// See [`Error`].
     pub async fn get(&self, key: &str) -> Result<Option<Document>, Error> {
-        Ok(self.first_shard().await?.get(&layout::document(key)).await?.map(Document::from))
+        Ok(self.shards.first().await?.get(&layout::document(key)).await?.map(Document::from))
     }
 
     /// Reads the first documents with a prefix, in the order of their keys.
@@ -39,7 +46,7 @@ impl Herd {
     pub async fn list(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<Vec<Document>, Error> {
         let all = Span::prefix(layout::document(prefix));
         let span = after.map_or(all.clone(), |after| layout::after(&layout::document(after), &all));
-        Ok(self.first_shard().await?.first(span, limit).await?.into_iter().map(Document::from).collect())
+        Ok(self.shards.first().await?.first(span, limit).await?.into_iter().map(Document::from).collect())
     }
 
     /// Writes and deletes documents at once, if each expected key has that revision; 0 stands for a missing key. Returns whether it did.
@@ -57,6 +64,6 @@ impl Herd {
             Some(value) => put(layout::document(&key), value),
             None => delete(layout::document(&key)),
         });
-        Ok(self.first_shard().await?.write(compare, writes.collect()).await?.is_some())
+        Ok(self.shards.first().await?.write(compare, writes.collect()).await?.is_some())
     }
 }

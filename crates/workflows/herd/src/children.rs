@@ -5,30 +5,29 @@
 
 use std::sync::Arc;
 
-use quorate_states_language::execution::{CallFailure, Input, Refusal, Start, Status, Step, TaskId, Version};
+use quorate_states_language::execution::{CallFailure, Input, Refusal, Status, Step, TaskId, Version};
 use serde_json::{Value, json};
 
 use crate::layout::Id;
-use crate::{Error, Herd, Invocation, Launch, Program, Record};
+use crate::records::Records;
+use crate::step::{Iteration, Steps};
+use crate::{Error, Invocation, Launch, Record, Tasks};
 
-/// A child of a map run, and the call of its parent that concerns it.
-pub(crate) struct Iteration {
-    pub start: Start,
-    pub program: Arc<Program>,
-    pub map_run_arn: String,
-    pub is_express: bool,
-    pub call: TaskId,
+/// Carries out the calls that concern a child.
+pub(crate) struct Children {
+    pub records: Arc<Records>,
+    pub steps: Arc<Steps>,
 }
 
-impl Herd {
+impl Children {
     /// Starts the child unless it exists, and waits for its end. With `redrive_token`, a child that did not succeed runs again.
-    pub(crate) async fn run_iteration(
+    pub async fn run_iteration(
         &self,
         child: Iteration,
         redrive_token: Option<String>,
     ) -> Result<Result<Value, CallFailure>, Error> {
-        let permit = self.0.background_steps.acquire().await;
-        let (_, is_new) = self.start_as(child.launch(), Some(&child)).await?;
+        let permit = self.steps.background.acquire().await;
+        let (_, is_new) = self.steps.start_as(child.launch(), Some(&child)).await?;
         if !is_new && redrive_token.is_some() {
             let call = child.call;
             let redrive = move |record: &mut Record, step: &mut Step<'_>| {
@@ -39,7 +38,7 @@ impl Herd {
                 record.raise_fence(call, step);
                 Ok(())
             };
-            self.step(Id::of(&child.start.arn), Arc::new(redrive)).await?;
+            self.steps.step(Id::of(&child.start.arn), Arc::new(redrive)).await?;
         }
         drop(permit);
         self.outcome_of(&child.start.arn).await
@@ -47,7 +46,7 @@ impl Herd {
 
     /// Makes sure that the child has ended, and that no earlier call of its parent runs it again. Returns its description, unless it was
     /// aborted.
-    pub(crate) async fn stop_iteration(&self, child: Iteration) -> Result<Value, Error> {
+    pub async fn stop_iteration(&self, child: Iteration) -> Result<Value, Error> {
         let call = child.call;
         let stop = move |record: &mut Record, step: &mut Step<'_>| {
             if record.fence >= call {
@@ -57,9 +56,9 @@ impl Herd {
             record.raise_fence(call, step);
             Ok(())
         };
-        let permit = self.0.background_steps.acquire().await;
-        while self.step(Id::of(&child.start.arn), Arc::new(stop)).await?.is_none() {
-            self.start_as(Launch { is_stopped: true, ..child.launch() }, Some(&child)).await?;
+        let permit = self.steps.background.acquire().await;
+        while self.steps.step(Id::of(&child.start.arn), Arc::new(stop)).await?.is_none() {
+            self.steps.start_as(Launch { is_stopped: true, ..child.launch() }, Some(&child)).await?;
         }
         drop(permit);
         let record = self.settled(&child.start.arn).await?;
@@ -68,9 +67,9 @@ impl Herd {
     }
 
     /// Makes sure that the child of a task has ended, and does not start later. `arn` is what the task's call returned, if it did.
-    pub(crate) async fn stop_nested(&self, start: Invocation, arn: Option<String>) -> Result<Value, Error> {
-        let permit = self.0.background_steps.acquire().await;
-        let own = self.tasks().cancel_start(start, arn.clone()).await?;
+    pub async fn stop_nested(&self, tasks: &dyn Tasks, start: Invocation, arn: Option<String>) -> Result<Value, Error> {
+        let permit = self.steps.background.acquire().await;
+        let own = tasks.cancel_start(start, arn.clone()).await?;
         let Some(child) = own.as_ref().or(arn.as_ref()) else { return Ok(Value::Null) };
         self.stop(child).await?;
         drop(permit);
@@ -82,17 +81,17 @@ impl Herd {
         Ok(json!({ "Status": status }))
     }
 
-    pub(crate) async fn stop(&self, arn: &str) -> Result<(), Error> {
-        self.apply(arn, Input::Recall).await.map(drop)
+    pub async fn stop(&self, arn: &str) -> Result<(), Error> {
+        self.steps.apply(arn, Input::Recall).await.map(drop)
     }
 
     /// Waits until an execution has ended, and so have the children that it gave up.
     async fn settled(&self, arn: &str) -> Result<Option<Record>, Error> {
-        self.until(arn, |record| record.has_ended() && !record.execution.has_children_to_stop()).await
+        self.records.until(arn, |record| record.has_ended() && !record.execution.has_children_to_stop()).await
     }
 
-    pub(crate) async fn outcome_of(&self, arn: &str) -> Result<Result<Value, CallFailure>, Error> {
-        let Some(record) = self.ended(arn).await? else {
+    pub async fn outcome_of(&self, arn: &str) -> Result<Result<Value, CallFailure>, Error> {
+        let Some(record) = self.records.ended(arn).await? else {
             let cause = format!("the execution {arn} has expired");
             return Ok(Err(CallFailure::unknown("States.TaskFailed", cause)));
         };

@@ -7,26 +7,18 @@
 //! Rejected: an index in the store. Nodes of an earlier release would not keep it up, and it would lack what they have parked.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use quorate_events::{Kind, Notice};
 use quorate_kv::Revision;
 use quorate_states_language::time::Millis;
-use quorate_timing::duration::approximate;
 
 use crate::layout::Id;
 use crate::record::Agenda;
-use crate::time::{sleep, timeout};
-use crate::{Error, Herd, Record, Summary};
+use crate::{Record, Summary};
 
-/// How often a node looks for such executions, and how many records it reads for one list in a round.
-const ROUND_INTERVAL: Duration = Duration::from_secs(1);
-const ROUND_READS_MAX: usize = 256;
+/// How many records a node reads for one list in a round.
+pub(crate) const ROUND_READS_MAX: usize = 256;
 /// How many stuck executions a node keeps with their reasons. It only counts further ones.
 const STUCK_MAX: usize = 10_000;
-/// How long a list waits until this node has caught up with the shards, and how often it checks.
-const CATCH_UP_MAX: Duration = Duration::from_secs(5);
-const CATCH_UP_PAUSE: Duration = Duration::from_millis(10);
 
 /// Why an execution needs a person.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,19 +41,19 @@ pub struct Concerned {
 /// What the board knows of such executions.
 #[derive(Default)]
 pub(crate) struct Concerns {
-    parked: List,
-    stuck: List,
+    pub parked: List,
+    pub stuck: List,
     /// The executions that will be stuck if they go on waiting, each with since when it waits and the revision of its agenda.
     waiting: BTreeMap<(Millis, Id), Revision>,
     /// What waits since this time is stuck.
-    threshold: Millis,
+    pub threshold: Millis,
 }
 
 #[derive(Default)]
-struct List {
+pub(crate) struct List {
     /// The executions that belong here or may, with the revision whose record has yet to be read.
-    unread: BTreeMap<Id, Revision>,
-    read: BTreeMap<Id, Concerned>,
+    pub unread: BTreeMap<Id, Revision>,
+    pub read: BTreeMap<Id, Concerned>,
     /// Those that are new since the last announcement.
     untold: BTreeSet<Id>,
 }
@@ -95,14 +87,14 @@ impl Concerns {
         }
     }
 
-    fn list(&mut self, concern: Concern) -> &mut List {
+    pub fn list(&mut self, concern: Concern) -> &mut List {
         match concern {
             Concern::Parked => &mut self.parked,
             Concern::Stuck => &mut self.stuck,
         }
     }
 
-    fn advance(&mut self, threshold: Millis) {
+    pub fn advance(&mut self, threshold: Millis) {
         self.threshold = threshold;
         while let Some(first) = self.waiting.first_entry().filter(|first| first.key().0 < threshold) {
             let ((_, id), revision) = first.remove_entry();
@@ -110,7 +102,7 @@ impl Concerns {
         }
     }
 
-    fn next_to_read(&mut self, concern: Concern) -> Vec<(Id, Revision)> {
+    pub fn next_to_read(&mut self, concern: Concern) -> Vec<(Id, Revision)> {
         let list = self.list(concern);
         let room = if concern == Concern::Stuck { STUCK_MAX.saturating_sub(list.read.len()) } else { usize::MAX };
         list.unread.iter().take(ROUND_READS_MAX.min(room)).map(|(id, revision)| (*id, *revision)).collect()
@@ -128,7 +120,7 @@ impl List {
     }
 
     /// Takes what was read for the agenda at `revision`.
-    fn on_read(&mut self, id: Id, revision: Revision, found: Option<Concerned>) {
+    pub fn on_read(&mut self, id: Id, revision: Revision, found: Option<Concerned>) {
         if self.unread.get(&id) != Some(&revision) {
             return; // there is a later agenda, or a list has read the record meanwhile
         }
@@ -140,110 +132,9 @@ impl List {
         }
     }
 
-    fn take_untold(&mut self) -> Vec<String> {
+    pub fn take_untold(&mut self) -> Vec<String> {
         let untold = std::mem::take(&mut self.untold);
         untold.iter().filter_map(|id| Some(self.read.get(id)?.summary.arn.clone())).collect()
-    }
-}
-
-impl Herd {
-    /// All executions of this concern that `is_wanted` accepts, in no particular order.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`] if this node cannot tell now that the list is complete; see [`Error`].
-    pub async fn concerned(
-        &self,
-        concern: Concern,
-        is_wanted: impl Fn(&Concerned) -> bool,
-    ) -> Result<Vec<Concerned>, Error> {
-        self.catch_up().await?;
-        while self.read_round(concern).await? == ROUND_READS_MAX {}
-        Ok(self.0.board.concerns(|all| all.list(concern).read.values().filter(|it| is_wanted(it)).cloned().collect()))
-    }
-
-    /// For each of these executions the reason, if it is of this concern. The answer may be a moment late.
-    pub async fn reasons(&self, concern: Concern, summaries: &[Summary]) -> Vec<Option<String>> {
-        let mut reasons = Vec::with_capacity(summaries.len());
-        for id in summaries.iter().map(|summary| Id::of(&summary.arn)) {
-            if let Some(revision) = self.0.board.concerns(|all| all.list(concern).unread.get(&id).copied()) {
-                let _ = self.read_concern(concern, id, revision).await; // the next round tries again
-            }
-            reasons.push(self.0.board.concerns(|all| Some(all.list(concern).read.get(&id)?.reason.clone())));
-        }
-        reasons
-    }
-
-    /// Waits until the board has all that was committed before the call.
-    pub(crate) async fn catch_up(&self) -> Result<(), Error> {
-        let following = async {
-            for shard in self.shards().await? {
-                let newest = shard.revision().await?;
-                while !self.0.board.has_followed(shard.index, newest) {
-                    sleep(CATCH_UP_PAUSE).await;
-                }
-            }
-            Ok(())
-        };
-        let behind =
-            || Error::Unavailable("this node is still reading the unfinished executions: try again".to_owned());
-        timeout(CATCH_UP_MAX, following).await.ok_or_else(behind)?
-    }
-
-    /// Runs until the future is dropped.
-    pub(crate) async fn watch_concerns(&self) {
-        loop {
-            for concern in [Concern::Parked, Concern::Stuck] {
-                while self.read_round(concern).await.is_ok_and(|count| count == ROUND_READS_MAX) {}
-            }
-            self.announce();
-            sleep(ROUND_INTERVAL).await;
-        }
-    }
-
-    /// The log has no reasons, since a reason may quote the data of an execution.
-    fn announce(&self) {
-        let (parked, stuck) = self.0.board.concerns(|all| (all.parked.take_untold(), all.stuck.take_untold()));
-        for arn in parked {
-            let message = format!("the compensation of {arn} is parked and needs a person");
-            let advice = "`quorate workflow list --status parked` says why, and what to do";
-            tracing::warn!("{message}: {advice}");
-            Notice::new(Kind::CompensationParked, message).because(advice).record_quietly();
-        }
-        let who = match stuck.as_slice() {
-            [] => return,
-            [only] => format!("{only} has"),
-            [first, others @ ..] => format!("{first} and {} more have", others.len()),
-        };
-        let message = format!("{who} made no progress for {}", approximate(self.0.cluster.stuck_after()));
-        let advice = "`quorate workflow list --status stuck` says why";
-        tracing::warn!("{message}: {advice}");
-        Notice::new(Kind::ExecutionStuck, message).because(advice).record_quietly();
-    }
-
-    /// Returns how many records it has read. A record that cannot be read does not keep the others from it.
-    async fn read_round(&self, concern: Concern) -> Result<usize, Error> {
-        let stuck_after = u64::try_from(self.0.cluster.stuck_after().as_millis()).unwrap_or(u64::MAX);
-        let threshold = self.now().saturating_sub(stuck_after);
-        let unread = self.0.board.concerns(|all| {
-            all.advance(threshold);
-            all.next_to_read(concern)
-        });
-        let mut outcome = Ok(unread.len());
-        for (id, revision) in unread {
-            if let Err(error) = self.read_concern(concern, id, revision).await {
-                outcome = Err(error);
-            }
-        }
-        outcome
-    }
-
-    async fn read_concern(&self, concern: Concern, id: Id, revision: Revision) -> Result<(), Error> {
-        let record = self.load_briefly(id).await?;
-        self.0.board.concerns(|all| {
-            let found = record.and_then(|record| record.concerned(concern, all.threshold));
-            all.list(concern).on_read(id, revision, found);
-        });
-        Ok(())
     }
 }
 
@@ -257,7 +148,7 @@ impl Agenda {
 }
 
 impl Record {
-    fn concerned(&self, concern: Concern, threshold: Millis) -> Option<Concerned> {
+    pub(crate) fn concerned(&self, concern: Concern, threshold: Millis) -> Option<Concerned> {
         let reason = match concern {
             Concern::Parked => self.execution.parking_reason()?.to_owned(),
             Concern::Stuck if self.due().is_some_and(|due| due.max(self.stepped) < threshold) => {

@@ -6,14 +6,16 @@
 //! Rejected: stored counters. All steps of a shard would contend for them, and they know nothing of times.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_kv::{KeyValue, Range, Span};
 
 use crate::layout::{self, Id, List, Place};
+use crate::placement::Placement;
 use crate::store::{Shard, decode};
 use crate::stream::{BATCH_MAX, NAMES_MAX, SCANNED_MAX, Stream, first_of, summaries};
-use crate::{Error, Filter, Herd, Summary};
+use crate::{Error, Filter, Summary};
 
 /// How many summaries are read at once where groups are large.
 const BATCH_MIN: usize = 2;
@@ -35,7 +37,12 @@ struct Count<'a> {
     scanned: usize,
 }
 
-impl Herd {
+/// Counts executions.
+pub struct Counter {
+    pub(crate) placement: Arc<Placement>,
+}
+
+impl Counter {
     /// Counts the executions of one group or of all. If there is a cursor, the counts of the answers that follow have to be added.
     ///
     /// # Errors
@@ -48,7 +55,7 @@ impl Herd {
     ) -> Result<(Tally, Option<String>), Error> {
         let cursor = cursor.map(|cursor| read_cursor(cursor).ok_or_else(Error::invalid_cursor)).transpose()?;
         let (first, mut passed) = cursor.unzip();
-        let shards = self.shards().await?;
+        let shards = self.placement.shards().await?;
         let mut count = Count { shards, group: group.map(Id::of), filter, tally: Tally::new(), scanned: 0 };
         for shard in shards.iter().skip(first.unwrap_or(0)) {
             if let Some((group, place)) = count.add_shard(shard, passed.take()).await? {

@@ -3,23 +3,28 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use quorate_kv::{EventKind, KeyValue, Range, Revision};
 use quorate_model::Wire as _;
-use tokio::sync::watch;
+use tokio::sync::{RwLock, Semaphore, watch};
 use tokio::task::JoinSet;
 
+use crate::backfill::Backfill;
+use crate::board::Board;
+use crate::expiry::Expiry;
 use crate::layout::{self, Id};
+use crate::placement::Placement;
 use crate::record::Agenda;
-use crate::store::Shard;
+use crate::runner::Runners;
+use crate::store::{Shard, Shards};
 use crate::terms::{Tenure, Term};
 use crate::time::{Instant, sleep};
-use crate::{BACKOFF, Error, FIRST_SHARD, Herd};
+use crate::timekeeper::Timekeeper;
+use crate::{BACKOFF, Cluster, Error, FIRST_SHARD};
 
 /// How often a node checks whether it is the head of a shard.
 const HEAD_CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -34,44 +39,57 @@ const COMPACTION_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest sleep, after which a wall clock that was set is noticed.
 const SLEEP_MS_MAX: u64 = 1_000;
 
-impl Herd {
-    /// Drives all executions that this node is responsible for, until the future is dropped.
-    pub fn run(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.drive())
+/// Follows all shards, and leads those whose head this node is.
+pub struct Driver {
+    pub(crate) cluster: Arc<dyn Cluster>,
+    pub(crate) shards: Arc<Shards>,
+    pub(crate) board: Arc<Board>,
+    pub(crate) time: Arc<Timekeeper>,
+    pub(crate) placement: Arc<Placement>,
+    pub(crate) runners: Arc<Runners>,
+    pub(crate) backfill: Arc<Backfill>,
+    pub(crate) expiry: Arc<Expiry>,
+    pub(crate) leads: AtomicBool,
+    /// Has no permits, and is closed when the node stops.
+    pub(crate) running: Semaphore,
+    /// Each term holds it for reading, until its calls have ended.
+    pub(crate) terms: Arc<RwLock<()>>,
+}
+
+impl Driver {
+    /// Whether this node should do the cluster's background work now. Two nodes may think so for a moment.
+    #[must_use]
+    pub fn leads(&self) -> bool {
+        self.leads.load(Ordering::Relaxed)
     }
 
-    /// Ends this node's terms for good, and waits until their calls have returned and the results are committed. [`Herd::run`] must go on.
+    /// Ends this node's terms for good, and waits until their calls have returned and the results are committed. [`Herd::run`](crate::Herd::run) must go on.
     pub async fn finish_calls(&self) {
-        self.0.running.close();
-        let _ = self.0.terms.write().await; // each term holds it for reading
+        self.running.close();
+        let _ = self.terms.write().await; // each term holds it for reading
     }
 
-    async fn drive(&self) {
-        self.0.cluster.until_exists(FIRST_SHARD).await;
+    /// Waits until some node has used workflows, and this node has opened their shards.
+    pub(crate) async fn until_shards_are_open(&self) {
+        self.cluster.until_exists(FIRST_SHARD).await;
         let mut backoff = BACKOFF;
-        while self.shards().await.is_err() {
+        while self.placement.shards().await.is_err() {
             sleep(backoff.next_pause()).await;
         }
-        tokio::join!(
-            self.drive_shards(),
-            self.keep_pulse(),
-            self.watch_concerns(),
-            self.wake_waiters(),
-            self.age_cache_regularly()
-        );
     }
 
-    async fn drive_shards(&self) {
+    /// Runs until the future is dropped.
+    pub(crate) async fn drive_shards(&self) {
         let mut drivers = FuturesUnordered::new();
         loop {
-            for shard in &self.0.shards.known()[drivers.len()..] {
+            for shard in &self.shards.known()[drivers.len()..] {
                 drivers.push(async { tokio::join!(self.follow(shard), self.lead_when_head(shard)) });
             }
             let count = drivers.len();
             tokio::select! {
                 biased;
                 _ = drivers.next() => unreachable!("there is a shard, and its driver never ends"),
-                () = self.until_more_shards(count) => {}
+                () = self.placement.until_more_shards(count) => {}
             }
         }
     }
@@ -92,14 +110,14 @@ impl Herd {
 
     /// Returns the revision of the first page. The changes since then correct whatever the later pages show or miss.
     async fn read_agendas(&self, shard: &Shard) -> Result<Revision, Error> {
-        self.0.board.clear(shard.index);
+        self.board.clear(shard.index);
         let (mut span, mut first) = (layout::agendas(), None);
         loop {
             let (revision, found) =
                 shard.ranges(vec![Range { limit: AGENDAS_AT_ONCE, ..Range::of(span.clone()) }]).await?;
             let (first, found) = (*first.get_or_insert(revision), found.concat());
             let changes = found.iter().map(|kv| change(EventKind::Put, kv)).collect();
-            self.0.board.follow(shard.index, first, changes, self.now());
+            self.board.follow(shard.index, first, changes, self.time.now());
             let Some(last) = found.last() else { return Ok(first) };
             span = layout::after(&last.key, &span);
         }
@@ -110,7 +128,7 @@ impl Herd {
         let following = shard.store.changes(layout::agendas(), Revision(followed.0 + 1));
         let Some((reached, events)) = shard.outages.observe(following).await? else { return Ok(None) };
         let changes = events.iter().map(|event| change(event.kind, &event.kv)).collect();
-        self.0.board.follow(shard.index, reached, changes, self.now());
+        self.board.follow(shard.index, reached, changes, self.time.now());
         if events.is_empty() {
             sleep(FOLLOW_PAUSE).await;
         }
@@ -120,11 +138,11 @@ impl Herd {
     async fn lead_when_head(&self, shard: &Shard) {
         let mut lingering = JoinSet::new();
         loop {
-            while !shard.store.orders_here().await || self.0.running.is_closed() {
+            while !shard.store.orders_here().await || self.running.is_closed() {
                 sleep(HEAD_CHECK_INTERVAL).await;
             }
-            let unfinished = Arc::clone(&self.0.terms).read_owned().await;
-            let (tenure, mut running) = (Tenure::begin(Term(self.random()), shard), JoinSet::new());
+            let unfinished = Arc::clone(&self.terms).read_owned().await;
+            let (tenure, mut running) = (Tenure::begin(Term(self.cluster.random()), shard), JoinSet::new());
             self.lead(&tenure, &mut running).await;
             while lingering.try_join_next().is_some() {}
             lingering.spawn(async move {
@@ -139,7 +157,7 @@ impl Herd {
         let (shard, mut runners) = (&tenure.shard, BTreeMap::new());
         let set_leads = |leads| {
             if shard.index == 0 {
-                self.0.leads.store(leads, Ordering::Relaxed);
+                self.leads.store(leads, Ordering::Relaxed);
             }
         };
         let until_replaced = async {
@@ -150,17 +168,17 @@ impl Herd {
         set_leads(true);
         tokio::select! {
             biased;
-            _ = self.0.running.acquire() => {}
+            _ = self.running.acquire() => {}
             () = until_replaced => {}
             () = self.start_runners(tenure, running, &mut runners) => {}
-            () = self.expire_regularly(shard) => {}
-            () = self.backfill_regularly(shard) => {}
+            () = self.expiry.expire_regularly(shard) => {}
+            () = self.backfill.backfill_regularly(shard) => {}
             () = compact_regularly(shard) => {}
-            () = self.clear_regularly(shard) => {}
+            () = self.placement.clear_regularly(shard) => {}
         }
         set_leads(false);
         tenure.end();
-        runners.into_keys().for_each(|id| self.0.board.give_back(shard.index, id));
+        runners.into_keys().for_each(|id| self.board.give_back(shard.index, id));
     }
 
     /// `runners` tells each runner the newest revision of its execution.
@@ -171,7 +189,7 @@ impl Herd {
         runners: &mut BTreeMap<Id, watch::Sender<Revision>>,
     ) {
         let shard = &tenure.shard;
-        let earlier = self.0.board.earlier_timer(shard.index);
+        let earlier = self.board.earlier_timer(shard.index);
         let inherited = loop {
             match shard.revision().await {
                 Ok(revision) => break revision,
@@ -180,23 +198,23 @@ impl Herd {
         };
         let began = Instant::now();
         loop {
-            let (due, next) = self.0.board.take_due(shard.index, self.now());
+            let (due, next) = self.board.take_due(shard.index, self.time.now());
             for (id, revision) in due {
                 let start = || {
                     let (news, heard) = watch::channel(revision);
                     let inherits = revision <= inherited || began.elapsed() < HEADS_OVERLAP_MAX;
-                    running.spawn(self.clone().run_execution(id, heard, Arc::clone(tenure), inherits));
+                    running.spawn(Arc::clone(&self.runners).run_execution(id, heard, Arc::clone(tenure), inherits));
                     news
                 };
                 runners.entry(id).or_insert_with(start).send_replace(revision);
             }
-            let pause_ms = next.map_or(SLEEP_MS_MAX, |next| next.saturating_sub(self.now()).min(SLEEP_MS_MAX));
+            let pause_ms = next.map_or(SLEEP_MS_MAX, |next| next.saturating_sub(self.time.now()).min(SLEEP_MS_MAX));
             tokio::select! {
                 biased;
                 Some(first) = running.join_next() => {
                     for id in std::iter::once(first).chain(std::iter::from_fn(|| running.try_join_next())).flatten() {
                         runners.remove(&id);
-                        self.0.board.give_back(shard.index, id);
+                        self.board.give_back(shard.index, id);
                     }
                 }
                 () = earlier.notified() => {}

@@ -24,9 +24,13 @@ use quorate_states_language::time::Millis;
 use tokio::runtime::Handle;
 
 use crate::activities::{SPREAD, UNCONFIRMED_MS_MAX, parts};
+use crate::board::Board;
 use crate::layout::Id;
+use crate::placement::Placement;
+use crate::pollers::Pollers;
+use crate::step::Steps;
 use crate::time::{Instant, sleep, timeout};
-use crate::{BACKOFF, Claimed, Herd, Record};
+use crate::{BACKOFF, Claimed, Cluster, Record};
 
 /// How old a claim may be when it is handed to a worker for the first time.
 const CLAIM_AGE_MAX: Duration = Duration::from_millis(UNCONFIRMED_MS_MAX / 2);
@@ -149,40 +153,49 @@ struct Claim {
 
 /// Committed claims that no worker has yet. Those that are left when this is dropped are released.
 struct Held {
-    herd: Herd,
+    exchanges: Arc<Exchanges>,
     id: Id,
     claims: Vec<Claim>,
 }
 
-impl Herd {
+/// Serves the workers that use our own protocol.
+pub struct Exchanges {
+    pub(crate) cluster: Arc<dyn Cluster>,
+    pub(crate) board: Arc<Board>,
+    pub(crate) placement: Arc<Placement>,
+    pub(crate) steps: Arc<Steps>,
+    pub(crate) pollers: Arc<Pollers>,
+}
+
+impl Exchanges {
     /// Applies a worker's reports, and claims its next tasks. Dropping the future loses no task.
-    pub async fn exchange(&self, exchange: Exchange) -> Exchanged {
+    pub async fn exchange(self: &Arc<Self>, exchange: Exchange) -> Exchanged {
         let Exchange { worker, reports, activities, tasks_max, wait } = exchange;
         let asked = activities.iter().filter(|_| tasks_max > 0);
         let queues: Vec<Id> = asked.map(Id::of).collect();
-        let _pollers: Vec<_> = queues.iter().map(|queue| self.poller(*queue, worker.clone())).collect();
+        let _pollers: Vec<_> = queues.iter().map(|queue| self.pollers.poller(*queue, worker.clone())).collect();
         let claimant = Arc::new(Claimant { worker, activities });
         if reports.is_empty() {
             let assignments = self.wait_for_tasks(&claimant, &queues, tasks_max, wait).await;
             return Exchanged { receipts: Vec::new(), assignments };
         }
-        let queued = self.0.board.take_oldest(&queues, tasks_max, 0);
+        let queued = self.board.take_oldest(&queues, tasks_max, 0);
         let spare = tasks_max - queued.len();
         self.carry_out(&claimant, reports, queued, spare).await
     }
 
     async fn wait_for_tasks(
-        &self,
+        self: &Arc<Self>,
         claimant: &Arc<Claimant>,
         queues: &[Id],
         tasks_max: usize,
         wait: Duration,
     ) -> Vec<Assignment> {
         let until = Instant::now() + wait;
-        let pollings: Vec<_> = queues.iter().map(|queue| self.0.board.polling(*queue)).collect();
+        let pollings: Vec<_> = queues.iter().map(|queue| self.board.polling(*queue)).collect();
         let (mut skip, mut backoff) = (0, BACKOFF);
         while !queues.is_empty() {
-            let queued = self.0.board.take_oldest(queues, tasks_max, skip);
+            let queued = self.board.take_oldest(queues, tasks_max, skip);
             if queued.is_empty() {
                 let arrivals = pollings.iter().map(|polling| Box::pin(polling.arrival.notified()));
                 if timeout(until.remaining(), select_all(arrivals)).await.is_none() {
@@ -196,14 +209,14 @@ impl Herd {
             }
             // Another node was faster, or a shard has no head.
             sleep(backoff.next_pause()).await;
-            skip = (self.random() % SPREAD) as usize;
+            skip = (self.cluster.random() % SPREAD) as usize;
         }
         Vec::new()
     }
 
     /// Takes one step for each execution, all at once, so that those of a shard share a write.
     async fn carry_out(
-        &self,
+        self: &Arc<Self>,
         claimant: &Arc<Claimant>,
         reports: Vec<Report>,
         queued: Vec<(Id, TaskId)>,
@@ -215,7 +228,7 @@ impl Herd {
             for (place, ..) in &part.reports {
                 receipts[*place] = Receipt::Unknown;
             }
-            steps.push(tokio::spawn(self.clone().step_part(id, part, Arc::clone(claimant))));
+            steps.push(tokio::spawn(Arc::clone(self).step_part(id, part, Arc::clone(claimant))));
         }
         let (mut all_held, mut until) = (Vec::new(), None::<Instant>);
         loop {
@@ -238,14 +251,19 @@ impl Herd {
     }
 
     /// Returns the receipts by their places, and the claims. `None` says that the step may or may not be committed.
-    async fn step_part(self, id: Id, part: Part, claimant: Arc<Claimant>) -> Option<(Vec<(usize, Receipt)>, Held)> {
+    async fn step_part(
+        self: Arc<Self>,
+        id: Id,
+        part: Part,
+        claimant: Arc<Claimant>,
+    ) -> Option<(Vec<(usize, Receipt)>, Held)> {
         let part = Arc::new(part);
         let shared = Arc::clone(&part);
         // Heartbeats that change nothing need no write, so their step ends as a refusal.
         let change = move |record: &mut Record, step: &mut Step<'_>| shared.apply(&claimant, record, step);
-        let stepped = timeout(STEP_WAIT_MAX, self.step(id, Arc::new(change))).await;
+        let stepped = timeout(STEP_WAIT_MAX, self.steps.step(id, Arc::new(change))).await;
         for task in &part.queued {
-            self.0.board.end_claim(self.shard_on_board(id), id, *task);
+            self.board.end_claim(self.placement.shard_on_board(id), id, *task);
         }
         let Done { accepted, deferred, claims } = match stepped?.ok()? {
             Some((_, Ok(done))) => done,
@@ -255,11 +273,11 @@ impl Herd {
         let receipt = |place: &usize| if accepted.contains(place) { Receipt::Accepted } else { Receipt::Gone };
         let places = part.reports.iter().map(|(place, ..)| place).filter(|place| !deferred.contains(place));
         let decided = places.map(|place| (*place, receipt(place))).collect();
-        Some((decided, Held { herd: self, id, claims }))
+        Some((decided, Held { exchanges: self, id, claims }))
     }
 
     /// Offers tasks again at once. If that fails, their claims expire.
-    async fn release(self, id: Id, claims: Vec<(TaskId, Millis)>) {
+    async fn release(self: Arc<Self>, id: Id, claims: Vec<(TaskId, Millis)>) {
         let release = move |record: &mut Record, step: &mut Step<'_>| {
             let own: Vec<_> = record.unconfirmed.extract_if(.., |claim| claims.contains(claim)).collect();
             for (task, _) in &own {
@@ -267,7 +285,7 @@ impl Herd {
             }
             if own.is_empty() { Err(Refusal::TaskGone) } else { Ok(()) }
         };
-        let _ = self.step(id, Arc::new(release)).await;
+        let _ = self.steps.step(id, Arc::new(release)).await;
     }
 }
 
@@ -398,7 +416,7 @@ impl Drop for Held {
             && let Ok(runtime) = Handle::try_current()
         {
             let claims = self.claims.iter().map(|claim| (claim.task, claim.expires)).collect();
-            runtime.spawn(self.herd.clone().release(self.id, claims));
+            runtime.spawn(Arc::clone(&self.exchanges).release(self.id, claims));
         }
     }
 }

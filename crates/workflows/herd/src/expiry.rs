@@ -1,14 +1,17 @@
 //! The head of a shard removes executions and operations some time after their end, and programs that no execution needs.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use quorate_kv::{Comparison, KeyValue, Range, Revision};
 
 use crate::layout::{self, AgeClass, Id};
-use crate::store::{Shard, delete, delete_all, is_at, written};
+use crate::records::Records;
+use crate::store::{Shard, Shards, delete, delete_all, is_at, written};
 use crate::time::sleep;
-use crate::{Error, Herd, operations};
+use crate::timekeeper::Timekeeper;
+use crate::{Cluster, Error, operations};
 
 /// How long an express execution is kept, at most. It has no history that anybody can read, but its parent may wait for it.
 const EXPRESS_RETENTION: Duration = Duration::from_secs(600);
@@ -18,7 +21,17 @@ const INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// How many keys are read, and executions removed, at once.
 const AT_ONCE: usize = 64;
 
-impl Herd {
+/// Removes executions that have ended.
+pub struct Expiry {
+    pub(crate) cluster: Arc<dyn Cluster>,
+    pub(crate) shards: Arc<Shards>,
+    pub(crate) time: Arc<Timekeeper>,
+    pub(crate) records: Arc<Records>,
+    /// How long an execution is kept after its end, unless the cluster says otherwise.
+    pub(crate) retention: Duration,
+}
+
+impl Expiry {
     pub(crate) async fn expire_regularly(&self, shard: &Shard) {
         loop {
             sleep((self.retention() / 2).clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
@@ -29,11 +42,11 @@ impl Herd {
     }
 
     fn retention(&self) -> Duration {
-        self.0.cluster.retention().unwrap_or(self.0.retention)
+        self.cluster.retention().unwrap_or(self.retention)
     }
 
     pub(crate) async fn expire(&self, shard: &Shard) -> Result<(), Error> {
-        let before = |kept: Duration| self.now().saturating_sub(kept.as_millis() as u64);
+        let before = |kept: Duration| self.time.now().saturating_sub(kept.as_millis() as u64);
         let retention = self.retention();
         let limits = [(AgeClass::Standard, retention), (AgeClass::Express, retention.min(EXPRESS_RETENTION))];
         let mut programs = layout::programs();
@@ -71,7 +84,7 @@ impl Herd {
 
     /// Removes a finished execution at one revision. With `usage`, only if it has not been redriven since that key was read.
     async fn remove(&self, id: Id, usage: Option<&KeyValue>) -> Result<(), Error> {
-        let Some(record) = self.load_briefly(id).await? else { return Ok(()) };
+        let Some(record) = self.records.load_briefly(id).await? else { return Ok(()) };
         let indexed = record.indexed();
         if indexed.agenda.is_some() || usage.is_some_and(|usage| usage.key != indexed.usage) {
             return Ok(());
@@ -81,6 +94,6 @@ impl Herd {
         writes.extend((!indexed.map_runs.is_empty()).then(|| delete_all(layout::spool(id))));
         writes.push(delete_all(layout::parts(id)));
         writes.extend(indexed.map_runs.iter().map(|arn| delete(layout::map_run(arn))));
-        self.shard_with(&record).write(vec![is_at(&layout::record(id), record.revision)], writes).await.map(drop)
+        self.shards.at(record.shard).write(vec![is_at(&layout::record(id), record.revision)], writes).await.map(drop)
     }
 }

@@ -7,7 +7,7 @@ use quorate_jsonata::{Sandbox, Usage};
 use quorate_states_language::Host;
 use serde_json::{Map, Value};
 
-use crate::{Cluster, Error, Herd, time};
+use crate::{Cluster, Error, time};
 
 /// How much processor time all JSONata expressions of one step, or of one validation, may take together.
 const JSONATA_TIME_MAX: Duration = Duration::from_secs(20);
@@ -56,16 +56,17 @@ impl NodeHost {
     }
 }
 
-impl Herd {
-    /// A number that nobody can guess.
-    #[must_use]
-    pub fn random(&self) -> u64 {
-        self.0.cluster.random()
-    }
+/// Gives the interpreter its randomness and JSONata.
+pub struct Evaluator {
+    pub(crate) cluster: Arc<dyn Cluster>,
+    /// Without one, JSONata runs in this process.
+    pub(crate) sandbox: Option<Sandbox>,
+}
 
+impl Evaluator {
     pub(crate) fn host(&self) -> NodeHost {
-        let cluster = Arc::clone(&self.0.cluster);
-        NodeHost { cluster, usage: Usage::default(), sandbox: self.0.sandbox.clone(), trusts_syntax: false }
+        let cluster = Arc::clone(&self.cluster);
+        NodeHost { cluster, usage: Usage::default(), sandbox: self.sandbox.clone(), trusts_syntax: false }
     }
 
     /// Runs work that blocks or takes long on another thread.

@@ -7,8 +7,17 @@
 //!
 //! Which node fires timers and makes calls is therefore only a matter of speed. It is the head of the execution's shard.
 //!
+//! Each node has one [`Herd`], which is only a list of roles. A role has its own state, and the lower roles that it uses:
+//!
+//! ```text
+//! Driver -> Runners -> Calls -> Children -> Steps -> Records -> Placement -> Shards
+//!                            -> Operations -> Queues -> Records
+//! the API, Activities, Exchanges, Runners -> Steps -> Programs -> Evaluator
+//! ```
+//!
 //! | file | what |
 //! |------|------|
+//! | `herd` | puts the roles together |
 //! | `store`, `layout` | what Herd needs from a cluster; the keys of a shard |
 //! | `placement` | which shard has an execution; adds shards |
 //! | `catalog` | documents of the API: state machines, activities, schedules |
@@ -16,7 +25,7 @@
 //! | `parts` | reads a record with the large texts that are stored beside it |
 //! | `step` | load, apply, commit |
 //! | `record_cache`, `group_commit` | spare a step its read; let steps share a write |
-//! | `queries`, `search`, `count` | histories; lists of executions; their numbers |
+//! | `records`, `search`, `count` | one execution and its history; lists of executions; their numbers |
 //! | `filter`, `stream` | which executions are wanted; which keys of a shard are read to find them |
 //! | `backfill` | gives indexes to the executions of earlier releases |
 //! | `board`, `driver` | the agendas in memory; the task that keeps them current |
@@ -28,9 +37,9 @@
 //! | `outages` | when this node could not serve, so that no timeout counts that time |
 //! | `children` | starts, stops and awaits the children of an execution |
 //! | `spool` | the results and the failed children of a map run, beside its record |
-//! | `clock` | the wall clock without its short jumps |
+//! | `clock`, `timekeeper` | the wall clock without its short jumps; the time of the node and of each execution |
 //! | `operations`, `queues` | operations with an id or resources, across executions; in which order they begin |
-//! | `concerns` | finds the executions that are parked or stuck |
+//! | `concerns`, `monitor` | which executions are parked or stuck; reads their reasons, and tells a person |
 //! | `tokens` | finds task tokens in a text |
 //! | `expiry` | removes executions some time after their end |
 //! | `unused` | answers reads while the cluster has no workflows |
@@ -39,13 +48,16 @@
 //! The layers of rooms, highest first:
 //!
 //! ```text
+//! herd
 //! driver exchange tokens
 //! runner
-//! activities backfill calls expiry
-//! (step children)
-//! board count parts search
-//! stream
-//! catalog concerns filter (operations queues) placement pollers program queries record_cache unused
+//! calls
+//! activities backfill children
+//! expiry monitor (operations queues) step
+//! count records search
+//! parts placement pollers stream timekeeper
+//! board
+//! catalog concerns filter program record_cache unused
 //! (record spool callers summary) host
 //! terms
 //! (store group_commit)
@@ -74,8 +86,10 @@ mod exchange;
 mod expiry;
 mod filter;
 mod group_commit;
+mod herd;
 mod host;
 mod layout;
+mod monitor;
 mod operations;
 mod outages;
 mod parts;
@@ -83,10 +97,10 @@ mod placement;
 mod places;
 mod pollers;
 mod program;
-mod queries;
 mod queues;
 mod record;
 mod record_cache;
+mod records;
 mod runner;
 mod search;
 mod spool;
@@ -98,40 +112,44 @@ mod terms;
 #[cfg(test)]
 mod tests;
 pub mod time;
+mod timekeeper;
 mod tokens;
 mod unused;
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use quorate_jsonata::Sandbox;
 use quorate_states_language::definition::Resource;
 use quorate_states_language::execution::{CallFailure, Export, Reading, UNSUPPORTED};
-use quorate_states_language::time::Millis;
 use quorate_timing::Backoff;
 use serde_json::Value;
-use tokio::sync::{RwLock, Semaphore};
 
-pub use activities::{Claimed, TokenError};
+pub use activities::{Activities, Claimed, TokenError};
 pub use board::Counts;
-pub use catalog::Document;
+pub use catalog::{Catalog, Document};
 pub use concerns::{Concern, Concerned};
-pub use count::Tally;
-pub use exchange::{Assignment, Exchange, Exchanged, Progress, Receipt, Report};
+pub use count::{Counter, Tally};
+pub use driver::Driver;
+pub use exchange::{Assignment, Exchange, Exchanged, Exchanges, Progress, Receipt, Report};
+pub use expiry::Expiry;
 pub use filter::Filter;
-pub use pollers::Queue;
-pub use program::Program;
+pub use herd::{Herd, Roles};
+pub use host::Evaluator;
+pub use monitor::Monitor;
+pub use operations::Operations;
+pub use placement::Placement;
+pub use pollers::{Pollers, Queue};
+pub use program::{Program, Programs};
 pub use record::Record;
+pub use records::Records;
+pub use search::Search;
 pub use spool::Spool;
-pub use step::Launch;
+pub use step::{Launch, Steps};
 pub use store::{Changes, Cluster, FIRST_SHARD, SHARD_COUNT_MAX, Store, shard_name};
 pub use summary::Summary;
-pub use tokens::{FoundToken, TOKEN_DIGITS_MIN};
-
-/// How many steps of timers and calls a node takes at once.
-const BACKGROUND_STEPS_MAX: usize = 256;
+pub use timekeeper::Timekeeper;
+pub use tokens::{FoundToken, TOKEN_DIGITS_MIN, Tokens};
 
 /// Why Herd could not answer.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -240,97 +258,6 @@ pub struct LockHolder {
     pub execution_arn: String,
     /// The user whose rights the state has.
     pub author: Option<String>,
-}
-
-/// The engine of one node. Clones share everything.
-#[derive(Clone)]
-pub struct Herd(Arc<Shared>);
-
-struct Shared {
-    cluster: Arc<dyn Cluster>,
-    /// Without one, JSONata runs in this process.
-    sandbox: Option<Sandbox>,
-    /// How long an execution is kept after its end, unless the cluster says otherwise.
-    retention: Duration,
-    tasks: OnceLock<Arc<dyn Tasks>>,
-    shards: store::Shards,
-    programs: Mutex<program::Cache>,
-    records: Mutex<record_cache::RecordCache>,
-    turns: step::Turns,
-    board: board::Board,
-    pollers: Mutex<pollers::Pollers>,
-    clock: Mutex<clock::Clock>,
-    background_steps: Semaphore,
-    places: places::Places,
-    pulse: outages::Pulse,
-    wakers: queues::Wakers,
-    leads: AtomicBool,
-    /// Has no permits, and is closed when the node stops.
-    running: Semaphore,
-    /// Each term holds it for reading, until its calls have ended.
-    terms: Arc<RwLock<()>>,
-}
-
-impl Herd {
-    /// An engine that touches the cluster only when somebody uses workflows. Executions are kept for `retention` after their end.
-    #[must_use]
-    pub fn new(cluster: Arc<dyn Cluster>, sandbox: Option<Sandbox>, retention: Duration) -> Self {
-        Self(Arc::new(Shared {
-            cluster,
-            sandbox,
-            retention,
-            tasks: OnceLock::new(),
-            shards: store::Shards::default(),
-            programs: Mutex::default(),
-            records: Mutex::default(),
-            turns: step::Turns::default(),
-            board: board::Board::default(),
-            pollers: Mutex::default(),
-            clock: Mutex::default(),
-            background_steps: Semaphore::new(BACKGROUND_STEPS_MAX),
-            places: places::Places::default(),
-            pulse: outages::Pulse::default(),
-            wakers: queues::Wakers::default(),
-            leads: false.into(),
-            running: Semaphore::new(0),
-            terms: Arc::default(),
-        }))
-    }
-
-    /// Says what carries out tasks. Only the first call counts, and it must come before [`Herd::run`].
-    pub fn set_tasks(&self, tasks: Arc<dyn Tasks>) {
-        self.0.tasks.get_or_init(|| tasks);
-    }
-
-    fn tasks(&self) -> &dyn Tasks {
-        &**self.0.tasks.get().expect("the tasks are set before the engine runs")
-    }
-
-    /// The time of this node's wall clock, without its short jumps.
-    #[must_use]
-    pub fn now(&self) -> Millis {
-        let reading = lock(&self.0.clock).read(self.0.cluster.now(), self.0.cluster.monotonic_ms());
-        if let Some(millis) = reading.jumped {
-            tracing::warn!(
-                "the wall clock has jumped by {:+} s and stayed there; workflows follow it now",
-                millis / 1000
-            );
-            self.0.board.retime(reading.now);
-        }
-        reading.now
-    }
-
-    /// Whether this node should do the cluster's background work now. Two nodes may think so for a moment.
-    #[must_use]
-    pub fn leads(&self) -> bool {
-        self.0.leads.load(Ordering::Relaxed)
-    }
-
-    /// What this node knows of the running executions.
-    #[must_use]
-    pub fn counts(&self) -> Counts {
-        self.0.board.counts()
-    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -9,6 +9,8 @@
 //! | has an unknown outcome, and its execution is over | this execution takes it over, and sends it again |
 //! | was compensated | the task fails |
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use quorate_kv::{Comparison, KeyValue, Op, Range, Revision, Span};
 use quorate_states_language::execution::{CallFailure, OperationState, Rule};
@@ -16,10 +18,12 @@ use quorate_states_language::time::Millis;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::Error;
 use crate::layout::{self, Id};
-use crate::queues::Waiter;
-use crate::store::{Shard, decode, delete, encode, is_at, put, written};
-use crate::{Error, Herd};
+use crate::queues::{Queues, Waiter};
+use crate::records::Records;
+use crate::store::{Shard, Shards, decode, delete, encode, is_at, put, written};
+use crate::timekeeper::Timekeeper;
 
 /// How many unfinished operations one resource may have. A further one waits.
 const EFFECTS_MAX: usize = 1_000;
@@ -77,7 +81,15 @@ enum Begun {
     Outdated,
 }
 
-impl Herd {
+/// Keeps the table of operations that have an id or resources.
+pub struct Operations {
+    pub(crate) shards: Arc<Shards>,
+    pub(crate) time: Arc<Timekeeper>,
+    pub(crate) records: Arc<Records>,
+    pub(crate) queues: Arc<Queues>,
+}
+
+impl Operations {
     /// Registers an operation when its turn has come. After an error the runner calls again.
     pub(crate) async fn begin_operation(
         &self,
@@ -86,7 +98,7 @@ impl Herd {
         arguments: Value,
         mut affects: Vec<(String, Rule)>,
     ) -> Result<Result<Value, CallFailure>, Error> {
-        let shard = self.first_shard().await?;
+        let shard = self.shards.first().await?;
         affects.sort_by(|one, other| one.0.cmp(&other.0));
         affects.dedup_by(|one, other| one.0 == other.0);
         let queued = if affects.is_empty() { None } else { Waiter::find(shard, &owner, &name).await? };
@@ -103,7 +115,7 @@ impl Herd {
                 Begun::Taken => return waiter.leave(shard).await.and(Err(waits())),
                 // Others may have taken places since it looked, and only the nearest one must be watched.
                 Begun::Behind(_, revision) if !waiter.has_place() => waiter.enter(shard, revision).await?,
-                Begun::Behind(key, revision) => self.until_changed(key, revision).await,
+                Begun::Behind(key, revision) => self.queues.until_changed(key, revision).await,
                 Begun::Outdated => {}
             }
         }
@@ -192,7 +204,7 @@ impl Herd {
             {
                 return Ok(None);
             }
-            _ if self.load_briefly(Id::of(&known.owner.execution_arn)).await?.is_none() => {
+            _ if self.records.load_briefly(Id::of(&known.owner.execution_arn)).await?.is_none() => {
                 let cause =
                     format!("the operation {name} was left {} by an execution that is gone", known.state.name());
                 Err(CallFailure::new("Quorate.Conflict", cause))
@@ -213,11 +225,11 @@ impl Herd {
         for resource in queues {
             let before = waiter.predecessors(shard, *resource).await?;
             let awaited: Vec<_> = before.iter().flat_map(|(_, other)| other.resources.iter().copied()).collect();
-            if is_free && self.waits_for(shard, awaited, &waiter.owner).await? {
+            if is_free && self.queues.waits_for(shard, awaited, &waiter.owner).await? {
                 continue;
             }
             for (key, other) in before {
-                if self.still_waits(&other).await? {
+                if self.queues.still_waits(&other).await? {
                     return Ok(Some(key));
                 }
                 other.leave(shard).await?;
@@ -234,7 +246,7 @@ impl Herd {
         state: OperationState,
         result: Option<Value>,
     ) -> Result<(), Error> {
-        let (shard, id) = (self.first_shard().await?, owner.operation(&name));
+        let (shard, id) = (self.shards.first().await?, owner.operation(&name));
         if state == OperationState::Failed
             && let Some(waiter) = Waiter::find(shard, &owner, &name).await?
         {
@@ -252,7 +264,7 @@ impl Herd {
         let mut writes = Vec::new();
         if matches!(state, OperationState::Failed | OperationState::Compensated | OperationState::Confirmed) {
             writes.extend(operation.resources.drain(..).map(|resource| delete(layout::effect(resource, id))));
-            (operation.arguments, operation.finished) = (None, Some(self.now()));
+            (operation.arguments, operation.finished) = (None, Some(self.time.now()));
         }
         if state == OperationState::Failed {
             writes.push(delete(key.clone())); // it had no effect, so its id is free
@@ -268,7 +280,7 @@ impl Herd {
     /// # Errors
     /// See [`Error`].
     pub async fn operations_on(&self, resource: &str) -> Result<Vec<Value>, Error> {
-        let (shard, mut listed) = (self.first_shard().await?, Vec::new());
+        let (shard, mut listed) = (self.shards.first().await?, Vec::new());
         for kv in shard.first(layout::effects(Id::of(resource)), EFFECTS_MAX).await? {
             let Some(Operation { id, owner, state, .. }) = load(shard, Id::at_end(&kv.key)).await? else { continue };
             // A cancelled registration may have overtaken the end of its operation. It holds nobody up.
@@ -281,7 +293,7 @@ impl Herd {
 
     /// Whether an execution will never record anything again, unless it is redriven.
     async fn is_over(&self, owner: &Owner) -> Result<bool, Error> {
-        let Some(record) = self.load_briefly(Id::of(&owner.execution_arn)).await? else { return Ok(true) };
+        let Some(record) = self.records.load_briefly(Id::of(&owner.execution_arn)).await? else { return Ok(true) };
         Ok(Id::of(record.execution.describe_briefly().start.token_prefix) != owner.run
             || record.indexed().agenda.is_none())
     }

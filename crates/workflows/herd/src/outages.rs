@@ -12,10 +12,10 @@ use std::time::Duration;
 use quorate_states_language::execution::Outage;
 use quorate_states_language::time::Millis;
 
-use crate::time::{Instant, sleep};
-use crate::{Error, Herd, lock};
+use crate::time::Instant;
+use crate::{Error, lock};
 
-const PULSE_INTERVAL: Duration = Duration::from_millis(250);
+pub(crate) const PULSE_INTERVAL: Duration = Duration::from_millis(250);
 /// A pulse that has been missing for so long shows that the node has stood still.
 const PULSE_GAP_MAX: Duration = Duration::from_secs(1);
 /// Two troubles are one outage if no more than this lies between them, which is above the longest pause before a retry.
@@ -67,6 +67,10 @@ pub(crate) fn outage(ended: Instant, length: Duration, now: Millis) -> Outage {
 }
 
 impl Pulse {
+    pub fn begin(&self) {
+        *lock(&self.last) = Some(Instant::now());
+    }
+
     /// The times at which the node stood still. Whoever runs first after one finds it.
     pub fn stalls(&self) -> &Outages {
         if let Some(last) = &mut *lock(&self.last) {
@@ -80,16 +84,5 @@ impl Pulse {
 
     pub fn has_stalled_since(&self, then: Instant) -> bool {
         lock(&self.stalls().0).is_some_and(|(ended, _)| ended > then)
-    }
-}
-
-impl Herd {
-    /// Runs until the future is dropped. The clock must see each jump begin and end, also at a node that has nothing to do.
-    pub(crate) async fn keep_pulse(&self) {
-        *lock(&self.0.pulse.last) = Some(Instant::now());
-        loop {
-            let _ = (self.now(), self.0.pulse.stalls());
-            sleep(PULSE_INTERVAL).await;
-        }
     }
 }

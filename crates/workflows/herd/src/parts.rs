@@ -7,15 +7,16 @@
 //!
 //! Rejected: reading all parts at that revision. A shard is compacted every few seconds, so a slow reader would never get to the end.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use futures_util::future::try_join_all;
 use quorate_kv::{KeyValue, Range, Revision, Span};
 use quorate_states_language::execution::{Needs, PartId, Parts};
 
 use crate::layout::{self, Id};
+use crate::record_cache::RecordCache;
 use crate::store::Shard;
-use crate::{Error, Herd, Record, lock};
+use crate::{Error, Record, lock};
 
 /// How many parts one read asks for, and how many reads of one record are under way.
 const PARTS_AT_ONCE: usize = 32;
@@ -23,33 +24,36 @@ const READS_AT_ONCE: usize = 8;
 /// Stands for the newest revision in a read.
 const PRESENT: Revision = Revision(0);
 
-impl Herd {
-    pub(crate) async fn load_from(&self, shard: &Shard, id: Id, needs: Needs) -> Result<Option<Record>, Error> {
-        let (revision, mut found) = shard.ranges(vec![Range::of(Span::Key(layout::record(id)))]).await?;
-        let Some(stored) = found.pop().and_then(|mut found| found.pop()) else { return Ok(None) };
-        let mut record = Record { shard: shard.index, ..Record::of(&stored)? };
-        let names = record.execution.detached(needs);
-        if names.is_empty() {
-            return Ok(Some(record));
-        }
-        record.parts = lock(&self.0.records).parts(id, names.iter().copied());
-        for revision in [PRESENT, revision] {
-            let missing: Vec<_> = names.iter().copied().filter(|name| !record.parts.contains_key(name)).collect();
-            for some in missing.chunks(PARTS_AT_ONCE * READS_AT_ONCE) {
-                let reads: Vec<_> = some.chunks(PARTS_AT_ONCE).map(|names| shard.parts(id, names, revision)).collect();
-                let found = try_join_all(reads).await?;
-                record.parts.extend(found.into_iter().flatten());
-            }
-        }
-        if record.parts.len() < names.len() {
-            return Err(Error::Unavailable(format!("a stored part of the execution {id} is missing or damaged")));
-        }
-        record.execution.attach(&record.parts);
-        if needs == Needs::Everything {
-            lock(&self.0.records).keep_parts(&record);
-        }
-        Ok(Some(record))
+pub(crate) async fn load(
+    shard: &Shard,
+    cache: &Mutex<RecordCache>,
+    id: Id,
+    needs: Needs,
+) -> Result<Option<Record>, Error> {
+    let (revision, mut found) = shard.ranges(vec![Range::of(Span::Key(layout::record(id)))]).await?;
+    let Some(stored) = found.pop().and_then(|mut found| found.pop()) else { return Ok(None) };
+    let mut record = Record { shard: shard.index, ..Record::of(&stored)? };
+    let names = record.execution.detached(needs);
+    if names.is_empty() {
+        return Ok(Some(record));
     }
+    record.parts = lock(cache).parts(id, names.iter().copied());
+    for revision in [PRESENT, revision] {
+        let missing: Vec<_> = names.iter().copied().filter(|name| !record.parts.contains_key(name)).collect();
+        for some in missing.chunks(PARTS_AT_ONCE * READS_AT_ONCE) {
+            let reads: Vec<_> = some.chunks(PARTS_AT_ONCE).map(|names| shard.parts(id, names, revision)).collect();
+            let found = try_join_all(reads).await?;
+            record.parts.extend(found.into_iter().flatten());
+        }
+    }
+    if record.parts.len() < names.len() {
+        return Err(Error::Unavailable(format!("a stored part of the execution {id} is missing or damaged")));
+    }
+    record.execution.attach(&record.parts);
+    if needs == Needs::Everything {
+        lock(cache).keep_parts(&record);
+    }
+    Ok(Some(record))
 }
 
 impl Shard {

@@ -26,6 +26,7 @@
 //! Source: Lehman and Yao, "Efficient Locking for Concurrent Operations on B-Trees", 1981, for following a split from the old place.
 
 use std::num::NonZeroU32;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -33,10 +34,11 @@ use futures_util::future::try_join_all;
 use quorate_kv::{Compare, Comparison, KeyValue, Range, Revision, Span};
 use quorate_model::Feature;
 
+use crate::board::Board;
 use crate::layout::{self, Id, Mark};
-use crate::store::{Shard, put, shard_name, unsent, written};
+use crate::store::{Shard, Shards, put, shard_name, unsent, written};
 use crate::time::{Instant, sleep};
-use crate::{BACKOFF, Error, Herd, Record, SHARD_COUNT_MAX};
+use crate::{BACKOFF, Cluster, Error, SHARD_COUNT_MAX};
 
 /// How long new shards are asked until they answer. The command line and the console wait longer.
 const FOUNDING_TIME_MAX: Duration = Duration::from_secs(45);
@@ -52,7 +54,14 @@ pub(crate) struct Place<'h> {
     pub fence: Compare,
 }
 
-impl Herd {
+/// Finds the shard of an execution, and adds shards.
+pub struct Placement {
+    pub(crate) cluster: Arc<dyn Cluster>,
+    pub(crate) shards: Arc<Shards>,
+    pub(crate) board: Arc<Board>,
+}
+
+impl Placement {
     /// Adds shards until there are `count`. Executions go on meanwhile. After an error, the same request may be repeated.
     ///
     /// # Errors
@@ -69,7 +78,7 @@ impl Herd {
         if count == present {
             return Ok(());
         }
-        let level = self.wait_for_level(Feature::MoreShards.level()).await;
+        let level = self.cluster.wait_for_level(Feature::MoreShards.level()).await;
         if !Feature::MoreShards.is_on(level) {
             return Err(Error::Refused(format!(
                 "more shards need {}, and the cluster is at {level}: upgrade all nodes",
@@ -78,13 +87,13 @@ impl Herd {
         }
         // One after the other, which is the order that snapshots rely on.
         for index in present..count {
-            self.0.cluster.add(&shard_name(index)).await?;
+            self.cluster.add(&shard_name(index)).await?;
         }
         // A shard that does not answer must not become a home.
         let deadline = Instant::now() + FOUNDING_TIME_MAX;
         try_join_all((present..count).map(|index| self.until_shard_answers(index, deadline))).await?;
         shards[0].raise(Mark::Fence, count).await?; // step 1
-        let _ = self.open_up_to(count).await; // the driver tries again
+        let _ = self.shards.open_up_to(count).await; // the driver tries again
         Ok(())
     }
 
@@ -92,7 +101,7 @@ impl Herd {
     async fn until_shard_answers(&self, index: usize, deadline: Instant) -> Result<(), Error> {
         let mut backoff = BACKOFF;
         loop {
-            let answered = match self.open_shard(index).await {
+            let answered = match self.shards.open_shard(index).await {
                 Ok(shard) => shard.revision().await.map(drop),
                 Err(error) => Err(error),
             };
@@ -115,34 +124,29 @@ impl Herd {
     /// See [`Error`].
     pub async fn running_by_shard(&self) -> Result<Vec<u64>, Error> {
         let shards = self.shards().await?;
-        Ok(shards.iter().map(|shard| self.0.board.running(shard.index)).collect())
+        Ok(shards.iter().map(|shard| self.board.running(shard.index)).collect())
     }
 
     /// All shards, also those that were added a moment ago. This costs a read.
     pub(crate) async fn shards(&self) -> Result<&[Shard], Error> {
-        self.read_marks(self.first_shard().await?).await?;
-        Ok(self.0.shards.known())
+        self.read_marks(self.shards.first().await?).await?;
+        Ok(self.shards.known())
     }
 
     /// Waits until there are more shards than `count`.
     pub(crate) async fn until_more_shards(&self, count: usize) {
-        self.0.cluster.until_exists(&shard_name(count)).await;
+        self.cluster.until_exists(&shard_name(count)).await;
         let mut backoff = BACKOFF;
-        while self.0.shards.known().len() <= count {
+        while self.shards.known().len() <= count {
             sleep(backoff.next_pause()).await;
             let _ = self.shards().await; // the next round tries again
         }
     }
 
-    /// The shard of an execution that this node has read or written.
-    pub(crate) fn shard_with(&self, record: &Record) -> &Shard {
-        &self.0.shards.known()[record.shard]
-    }
-
     /// The shard of an execution that is on the board.
     pub(crate) fn shard_on_board(&self, id: Id) -> Option<usize> {
-        let path = self.path(id, self.0.shards.known());
-        path.map(|shard| shard.index).find(|index| self.0.board.revision(*index, id).is_some())
+        let path = self.path(id, self.shards.known());
+        path.map(|shard| shard.index).find(|index| self.board.revision(*index, id).is_some())
     }
 
     /// Reads from the shards that may have an execution, until one has it.
@@ -152,10 +156,10 @@ impl Herd {
         read: impl Fn(&'h Shard) -> Read,
     ) -> Result<Option<T>, Error> {
         loop {
-            let shards = self.known_shards().await?;
+            let shards = self.shards.opened().await?;
             let mut path: Vec<_> = self.path(id, shards).collect();
             if path.len() > 1 {
-                path.sort_by_cached_key(|shard| self.0.board.revision(shard.index, id).is_none());
+                path.sort_by_cached_key(|shard| self.board.revision(shard.index, id).is_none());
             }
             // A shard that fails does not hide what another one has.
             let mut failure = None;
@@ -172,7 +176,7 @@ impl Herd {
             for shard in path {
                 self.read_marks(shard).await?; // step 4
             }
-            if self.0.shards.known().len() == shards.len() {
+            if self.shards.known().len() == shards.len() {
                 return Ok(None);
             }
         }
@@ -180,7 +184,7 @@ impl Herd {
 
     /// Step 2. Returns `None` if an earlier shard has the execution.
     pub(crate) async fn place(&self, id: Id) -> Result<Option<Place<'_>>, Error> {
-        let shards = self.known_shards().await?;
+        let shards = self.shards.opened().await?;
         let home = &shards[self.home(id, shards.len())];
         for earlier in self.path(id, shards).filter(|shard| shard.index != home.index) {
             earlier.raise(Mark::Fence, shards.len()).await.map_err(unsent)?;
@@ -197,14 +201,14 @@ impl Herd {
 
     /// Step 5, at the head of a shard. Runs until the future is dropped.
     pub(crate) async fn clear_regularly(&self, shard: &Shard) {
-        let (mut count, mut rest) = (self.0.shards.first_count(), layout::records());
+        let (mut count, mut rest) = (self.shards.first_count(), layout::records());
         loop {
             sleep(CLEARING_INTERVAL).await;
-            let known = self.0.shards.known().len();
+            let known = self.shards.known().len();
             if known > count {
                 (count, rest) = (known, layout::records());
             }
-            if count > self.0.shards.first_count()
+            if count > self.shards.first_count()
                 && shard.mark(Mark::Cleared) < count
                 && let Err(error) = self.clear(shard, count, &mut rest).await
             {
@@ -238,12 +242,12 @@ impl Herd {
         let (_, found) = shard.ranges(ranges.into()).await?;
         shard.note(Mark::Fence, &found[0]);
         shard.note(Mark::Cleared, &found[1]);
-        self.open_up_to(shard.mark(Mark::Fence)).await
+        self.shards.open_up_to(shard.mark(Mark::Fence)).await
     }
 
     /// The home of an id, and then those of its earlier homes that may still have it.
     fn path<'s>(&self, id: Id, shards: &'s [Shard]) -> impl Iterator<Item = &'s Shard> {
-        let first_count = self.0.shards.first_count();
+        let first_count = self.shards.first_count();
         let newest = (!shards.is_empty()).then(|| self.home(id, shards.len()));
         // Before the shard with some index was added, there were that many.
         let homes = std::iter::successors(newest, move |later| (*later >= first_count).then(|| self.home(id, *later)));
@@ -255,7 +259,7 @@ impl Herd {
 
     /// The home of an id among `count` shards. This is a stored format.
     fn home(&self, id: Id, count: usize) -> usize {
-        let first_count = self.0.shards.first_count();
+        let first_count = self.shards.first_count();
         let grown = NonZeroU32::new(count as u32).filter(|_| count > first_count);
         let jumped = grown.map(|count| quorate_model::hash::shard(&id.bytes(), count) as usize);
         jumped.filter(|index| *index >= first_count).unwrap_or_else(|| id.shard(first_count))

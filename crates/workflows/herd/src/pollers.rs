@@ -2,11 +2,13 @@
 //! memory: a write for each poll would double the cost of an idle worker.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::board::Board;
 use crate::layout::Id;
+use crate::lock;
 use crate::time::Instant;
-use crate::{Herd, lock};
 
 /// Of how many activities a node remembers the last poll.
 const ACTIVITIES_MAX: usize = 10_000;
@@ -24,29 +26,32 @@ pub struct Queue {
     pub worker: Option<String>,
 }
 
-#[derive(Default)]
-pub(crate) struct Pollers(BTreeMap<Id, Seen>);
-
-struct Seen {
+pub(crate) struct Seen {
     waiting: u64,
     at: Instant,
     worker: Option<String>,
 }
 
 /// Counts a poll until this is dropped.
-pub(crate) struct Poller<'h> {
-    herd: &'h Herd,
+pub(crate) struct Poller<'p> {
+    pollers: &'p Pollers,
     activity: Id,
 }
 
-impl Herd {
+/// Knows when workers last polled at this node.
+pub struct Pollers {
+    pub(crate) board: Arc<Board>,
+    pub(crate) seen: Mutex<BTreeMap<Id, Seen>>,
+}
+
+impl Pollers {
     /// The queue of the activity with this ARN.
     #[must_use]
     pub fn queue(&self, activity_arn: &str) -> Queue {
         let activity = Id::of(activity_arn);
-        let queued = self.0.board.queued(activity);
-        let pollers = lock(&self.0.pollers);
-        let Some(Seen { waiting, at, worker }) = pollers.0.get(&activity) else {
+        let queued = self.board.queued(activity);
+        let all = lock(&self.seen);
+        let Some(Seen { waiting, at, worker }) = all.get(&activity) else {
             return Queue { queued, ..Queue::default() };
         };
         let ago = if *waiting > 0 { Duration::ZERO } else { at.elapsed() };
@@ -54,7 +59,7 @@ impl Herd {
     }
 
     pub(crate) fn poller(&self, activity: Id, worker: Option<String>) -> Poller<'_> {
-        let Pollers(all) = &mut *lock(&self.0.pollers);
+        let mut all = lock(&self.seen);
         if all.len() >= ACTIVITIES_MAX && !all.contains_key(&activity) {
             let idle = all.iter().filter(|(_, seen)| seen.waiting == 0);
             if let Some(oldest) = idle.min_by_key(|(_, seen)| seen.at).map(|(id, _)| *id) {
@@ -63,13 +68,13 @@ impl Herd {
         }
         let waiting = all.get(&activity).map_or(0, |seen| seen.waiting) + 1;
         all.insert(activity, Seen { waiting, at: Instant::now(), worker });
-        Poller { herd: self, activity }
+        Poller { pollers: self, activity }
     }
 }
 
 impl Drop for Poller<'_> {
     fn drop(&mut self) {
-        if let Some(seen) = lock(&self.herd.0.pollers).0.get_mut(&self.activity) {
+        if let Some(seen) = lock(&self.pollers.seen).get_mut(&self.activity) {
             seen.waiting -= 1;
             seen.at = Instant::now();
         }

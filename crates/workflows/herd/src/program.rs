@@ -2,16 +2,16 @@
 //! deletion of a state machine does not touch its executions.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use quorate_states_language::definition::Definition;
 use serde::{Deserialize, Serialize};
 
-use crate::host::offload;
+use crate::host::{Evaluator, offload};
 use crate::layout::{self, Id};
-use crate::store::{decode, encode};
-use crate::{Error, Herd, Record, lock};
+use crate::store::{Shards, decode, encode};
+use crate::{Error, Record, lock};
 
 /// How many bytes of programs a node keeps parsed.
 const CACHE_BYTES_MAX: usize = 8 << 20;
@@ -62,12 +62,19 @@ pub(crate) struct Cache {
     bytes: usize,
 }
 
-impl Herd {
+/// Reads and parses the programs of executions.
+pub struct Programs {
+    pub(crate) shards: Arc<Shards>,
+    pub(crate) evaluator: Arc<Evaluator>,
+    pub(crate) cache: Mutex<Cache>,
+}
+
+impl Programs {
     /// The program of an execution.
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn program(&self, record: &Record) -> Result<Arc<Program>, Error> {
+    pub async fn of(&self, record: &Record) -> Result<Arc<Program>, Error> {
         Ok(Arc::clone(&self.parsed_for(record).await?.program))
     }
 
@@ -88,7 +95,7 @@ impl Herd {
         if let Some(parsed) = self.cached(record.program) {
             return Ok(parsed);
         }
-        let stored = self.shard_with(record).get(&layout::program(record.program)).await?;
+        let stored = self.shards.at(record.shard).get(&layout::program(record.program)).await?;
         let bytes = stored.ok_or_else(|| Error::Unavailable("the execution has just expired".to_owned()))?.value;
         self.parsed(decode::<Program>(&bytes)?.stored_as(bytes)).await
     }
@@ -98,7 +105,7 @@ impl Herd {
         if let Some(parsed) = self.cached(id) {
             return Ok(parsed);
         }
-        let mut host = self.host();
+        let mut host = self.evaluator.host();
         host.trusts_syntax = true;
         let parse = move || match Definition::parse(&program.definition, program.is_express, &mut host) {
             Ok(definition) => Ok(Arc::new(Parsed { uses_jsonata: definition.uses_jsonata(), definition, program })),
@@ -111,7 +118,7 @@ impl Herd {
             }
         };
         let parsed = offload(parse).await??;
-        let mut cache = lock(&self.0.programs);
+        let mut cache = lock(&self.cache);
         if cache.bytes + len > CACHE_BYTES_MAX {
             *cache = Cache::default();
         }
@@ -121,6 +128,6 @@ impl Herd {
     }
 
     fn cached(&self, program: Id) -> Option<Arc<Parsed>> {
-        lock(&self.0.programs).parsed.get(&program).cloned()
+        lock(&self.cache).parsed.get(&program).cloned()
     }
 }

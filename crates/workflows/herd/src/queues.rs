@@ -8,7 +8,7 @@
 //! The queues only order. That two operations never hold a resource against its rule is up to `operations`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,9 +19,10 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::layout::{self, Id};
 use crate::operations::{Effect, Owner};
-use crate::store::{Shard, decode, delete, encode, is_at, put};
+use crate::records::Records;
+use crate::store::{Shard, Shards, decode, delete, encode, is_at, put};
 use crate::time::{sleep, timeout};
-use crate::{Error, Herd, lock};
+use crate::{Error, lock};
 
 /// How long an operation waits for news before it looks again, whether those before it still wait.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
@@ -124,14 +125,21 @@ fn read(kv: &KeyValue) -> Result<(Bytes, Waiter), Error> {
     Ok((kv.key.clone(), decode(&kv.value)?))
 }
 
-impl Herd {
+/// Lets operations wait for their resources.
+pub(crate) struct Queues {
+    pub shards: Arc<Shards>,
+    pub records: Arc<Records>,
+    pub wakers: Wakers,
+}
+
+impl Queues {
     /// Whether an execution still wants the place. A cancelled call may have taken it after the end of its operation.
-    pub(crate) async fn still_waits(&self, waiter: &Waiter) -> Result<bool, Error> {
+    pub async fn still_waits(&self, waiter: &Waiter) -> Result<bool, Error> {
         Ok(self.wishes_of(&waiter.owner).await?.iter().any(|(id, _)| *id == waiter.operation_id))
     }
 
     /// Rule 3: whether an operation that waits for these resources waits for `owner`.
-    pub(crate) async fn waits_for(&self, shard: &Shard, mut open: Vec<Id>, owner: &Owner) -> Result<bool, Error> {
+    pub async fn waits_for(&self, shard: &Shard, mut open: Vec<Id>, owner: &Owner) -> Result<bool, Error> {
         let mut seen = BTreeSet::new();
         while let Some(resource) = open.pop().filter(|_| seen.len() < RESOURCES_MAX) {
             if !seen.insert(resource) {
@@ -162,7 +170,7 @@ impl Herd {
 
     /// The operations that an execution wants to begin, each with its resources.
     async fn wishes_of(&self, owner: &Owner) -> Result<Vec<(String, Vec<Id>)>, Error> {
-        let record = self.load_with(Id::of(&owner.execution_arn), Needs::Everything).await?;
+        let record = self.records.load_with(Id::of(&owner.execution_arn), Needs::Everything).await?;
         let Some(execution) = record.map(|record| record.execution) else { return Ok(Vec::new()) };
         if Id::of(execution.describe_briefly().start.token_prefix) != owner.run {
             return Ok(Vec::new());
@@ -177,22 +185,22 @@ impl Herd {
     }
 
     /// Waits until a key of a queue or of a resource has changed after `revision`, or for a while.
-    pub(crate) async fn until_changed(&self, key: Bytes, revision: Revision) {
+    pub async fn until_changed(&self, key: Bytes, revision: Revision) {
         let (waker, woken) = oneshot::channel();
         {
-            let mut waiting = lock(&self.0.wakers.waiting);
+            let mut waiting = lock(&self.wakers.waiting);
             let wakers = waiting.by_key.entry(key).or_default();
             wakers.retain(|waker| !waker.is_closed());
             wakers.push(waker);
             waiting.lower(Revision(revision.0 + 1));
         }
-        self.0.wakers.arrived.notify_one();
+        self.wakers.arrived.notify_one();
         timeout(LOOK_INTERVAL, woken).await;
     }
 
     /// Follows the queues for as long as an operation waits at this node. Runs until the future is dropped.
-    pub(crate) async fn wake_waiters(&self) {
-        let (shard, Wakers { waiting, arrived }) = (&self.0.shards.known()[0], &self.0.wakers);
+    pub async fn wake_waiters(&self) {
+        let (shard, Wakers { waiting, arrived }) = (&self.shards.known()[0], &self.wakers);
         loop {
             let Some(from) = lock(waiting).from.take() else {
                 arrived.notified().await;

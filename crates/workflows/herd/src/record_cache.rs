@@ -8,13 +8,14 @@
 //! execution whose steps are minutes apart reads the parts that a step needs each time.
 
 use std::collections::HashMap;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use quorate_states_language::execution::{Needs, PARTS_BYTES_MAX, PartId, Parts};
 
 use crate::layout::Id;
 use crate::time::sleep;
-use crate::{Herd, Record, lock};
+use crate::{Record, lock};
 
 /// How many bytes the cached records have in their stored form, at most.
 const BYTES_MAX: usize = 8 << 20;
@@ -40,15 +41,14 @@ struct Generations<T, const BYTES_MAX: usize> {
     old: HashMap<Id, (T, usize)>,
 }
 
-impl Herd {
-    pub(crate) async fn age_cache_regularly(&self) {
-        loop {
-            sleep(GENERATION_TIME).await;
-            let mut cache = lock(&self.0.records);
-            let outdated = (cache.records.age(), cache.parts.age());
-            drop(cache); // no step waits while they are freed
-            drop(outdated);
-        }
+/// Runs until the future is dropped.
+pub(crate) async fn age_regularly(cache: &Mutex<RecordCache>) {
+    loop {
+        sleep(GENERATION_TIME).await;
+        let mut cache = lock(cache);
+        let outdated = (cache.records.age(), cache.parts.age());
+        drop(cache); // no step waits while they are freed
+        drop(outdated);
     }
 }
 

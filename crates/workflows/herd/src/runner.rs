@@ -15,13 +15,18 @@ use quorate_states_language::execution::{Event, Input, Refusal, Step, TaskId, Ve
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 
+use crate::board::Board;
 use crate::callers::Untermed;
-use crate::calls::{BROKEN_PAUSE, Caller, Delay, Ending};
+use crate::calls::{BROKEN_PAUSE, Caller, Calls, Delay, Ending};
 use crate::layout::Id;
-use crate::outages::outage;
+use crate::outages::{Pulse, outage};
+use crate::program::Programs;
+use crate::step::Steps;
+use crate::store::Shards;
 use crate::terms::{Tenure, Term};
 use crate::time::{Instant, sleep, timeout};
-use crate::{BACKOFF, Error, Herd, Record, lock};
+use crate::timekeeper::Timekeeper;
+use crate::{BACKOFF, Error, Record, lock};
 
 /// A step takes no further results once it has so many events, so many bytes in them, or results of so many bytes.
 const BATCH_EVENTS_MAX: usize = 500;
@@ -51,7 +56,7 @@ struct Started {
 
 /// What a runner brings to a step.
 struct Work {
-    herd: Herd,
+    pulse: Arc<Pulse>,
     tenure: Arc<Tenure>,
     untermed: Untermed,
     batch: Vec<Arc<Ended>>,
@@ -60,11 +65,22 @@ struct Work {
     delayed: Vec<(TaskId, Instant)>,
 }
 
-impl Herd {
+/// What all runners of this node share.
+pub(crate) struct Runners {
+    pub shards: Arc<Shards>,
+    pub board: Arc<Board>,
+    pub pulse: Arc<Pulse>,
+    pub time: Arc<Timekeeper>,
+    pub programs: Arc<Programs>,
+    pub steps: Arc<Steps>,
+    pub calls: Arc<Calls>,
+}
+
+impl Runners {
     /// `news` has the newest revision of the execution that the board knows. `inherits` says that an earlier head may have run it. Returns the
     /// execution's id.
-    pub(crate) async fn run_execution(
-        self,
+    pub async fn run_execution(
+        self: Arc<Self>,
         id: Id,
         mut news: watch::Receiver<Revision>,
         tenure: Arc<Tenure>,
@@ -99,13 +115,13 @@ impl Herd {
     async fn advance(&self, id: Id, runner: &mut Runner, news: &mut watch::Receiver<Revision>) -> Result<(), Error> {
         let tenure = Arc::clone(&runner.tenure);
         loop {
-            let end = self.0.board.end_of(id); // before the read, so that no end is missed
+            let end = self.board.end_of(id); // before the read, so that no end is missed
             let is_leading = !tenure.has_ended();
             let Some(record) = self.apply_what_is_due(id, runner).await? else { return Ok(()) };
             let (wanted, awaited) = record.calls_for(tenure.term, is_leading);
             self.update_calls(&record, wanted, runner).await?;
             let (due, revision) = (record.due().filter(|_| is_leading), record.revision);
-            let now = self.time_of(&record);
+            let now = self.time.time_of(&record);
             drop(record);
             let pause = due.map_or(Duration::MAX, |due| Duration::from_millis(due.saturating_sub(now)));
             if pause.is_zero() || !runner.ended.is_empty() || awaited.is_some_and(|other| tenure.has_outlived(other)) {
@@ -131,17 +147,17 @@ impl Herd {
     }
 
     async fn until_stepped(&self, tenure: &Tenure, id: Id, revision: Revision) {
-        while self.0.board.revision(tenure.shard.index, id).is_none_or(|newest| newest <= revision) {
+        while self.board.revision(tenure.shard.index, id).is_none_or(|newest| newest <= revision) {
             sleep(LOOK_INTERVAL).await;
         }
     }
 
     /// Applies results and fires timers in one step. Returns the newest record.
     async fn apply_what_is_due(&self, id: Id, runner: &mut Runner) -> Result<Option<Record>, Error> {
-        let _permit = self.0.background_steps.acquire().await;
-        let work = runner.work(self);
+        let _permit = self.steps.background.acquire().await;
+        let work = runner.work(&self.pulse);
         let apply = move |record: &mut Record, step: &mut Step<'_>| work.apply(record, step);
-        let Some((record, applied)) = self.step(id, Arc::new(apply)).await? else { return Ok(None) };
+        let Some((record, applied)) = self.steps.step(id, Arc::new(apply)).await? else { return Ok(None) };
         let (count, untermed) = applied.unwrap_or((0, runner.untermed));
         for ended in runner.ended.drain(..count) {
             runner.started.remove(&ended.0); // a call that is still wanted is made again
@@ -160,14 +176,16 @@ impl Herd {
             return Ok(());
         }
         let start = record.execution.describe_briefly().start;
-        let program = self.program(record).await?;
+        let program = self.programs.of(record).await?;
         let is_inherited = std::mem::take(&mut runner.inherits);
-        let (shard, tenure) = (self.shard_with(record).clone(), Arc::clone(&runner.tenure));
+        let (shard, tenure) = (self.shards.at(record.shard).clone(), Arc::clone(&runner.tenure));
         let caller = Arc::new(Caller { id: record.id, start, program, is_inherited, shard, tenure });
         for (task, call) in wanted.into_iter().filter_map(|task| Some((task, record.execution.call(task)?))) {
-            let (herd, caller, delay) = (self.clone(), Arc::clone(&caller), Arc::<Mutex<Delay>>::default());
+            let calls = Arc::clone(&self.calls);
+            let caller = Arc::clone(&caller);
+            let delay = Arc::<Mutex<Delay>>::default();
             let shared = Arc::clone(&delay);
-            let call = runner.calls.spawn(async move { (task, herd.make_call(&caller, task, call, &shared).await) });
+            let call = runner.calls.spawn(async move { (task, calls.make_call(&caller, task, call, &shared).await) });
             runner.started.insert(task, Started { call, delay });
         }
         Ok(())
@@ -175,7 +193,7 @@ impl Herd {
 }
 
 impl Runner {
-    fn work(&self, herd: &Herd) -> Work {
+    fn work(&self, pulse: &Arc<Pulse>) -> Work {
         let mut bytes = 0;
         let is_small = |ended: &&Arc<Ended>| {
             let before = bytes;
@@ -192,7 +210,7 @@ impl Runner {
             Delay::Until(sent) => Some((*task, sent)),
         });
         Work {
-            herd: herd.clone(),
+            pulse: Arc::clone(pulse),
             tenure: Arc::clone(&self.tenure),
             untermed: self.untermed,
             batch: self.ended.iter().take_while(is_small).cloned().collect(),
@@ -243,7 +261,7 @@ impl Work {
             let waiting = Input::Outage { outage: outage(*sent, Duration::MAX, now), task: Some(*task) };
             let _ = record.execution.on(waiting, step); // nothing refuses it
         }
-        for outages in [&*self.tenure.shard.outages, self.herd.0.pulse.stalls()] {
+        for outages in [&*self.tenure.shard.outages, self.pulse.stalls()] {
             if let Some(outage) = outages.at(now) {
                 record.make_up_for(outage, step);
             }

@@ -6,19 +6,27 @@
 //! turns. Each answer looks at a bounded number of executions, and has a cursor for the rest. The cursor is a [`Place`], which means the
 //! same in every list and index.
 
+use std::sync::Arc;
+
 use futures_util::future::try_join_all;
 
 use crate::layout::{Id, Place};
+use crate::placement::Placement;
 use crate::store::Shard;
 use crate::stream::{BATCH_MAX, Candidate, SCANNED_MAX, Stream, summaries};
-use crate::{Error, Filter, Herd, Summary};
+use crate::{Error, Filter, Summary};
 
 /// In how many rounds one answer reads.
 const ROUNDS_MAX: usize = 64;
 /// How many streams one transaction reads.
 const STREAMS_AT_ONCE: usize = 128;
 
-impl Herd {
+/// Lists executions.
+pub struct Search {
+    pub(crate) placement: Arc<Placement>,
+}
+
+impl Search {
     /// The executions of some groups, newest first, and a cursor if there may be more. A page may be short or empty although more follow.
     ///
     /// # Errors
@@ -31,7 +39,7 @@ impl Herd {
         limit: usize,
     ) -> Result<(Vec<Summary>, Option<String>), Error> {
         let mut passed = cursor.map(|cursor| Place::parse(cursor).ok_or_else(Error::invalid_cursor)).transpose()?;
-        let shards = self.shards().await?;
+        let shards = self.placement.shards().await?;
         let limit = limit.max(1);
         let mut batch_min = (limit + 1).div_ceil(groups.len().max(1)).max(2);
         let mut streams = Vec::new();

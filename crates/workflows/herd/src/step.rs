@@ -2,34 +2,34 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use quorate_kv::{Compare, Comparison, Op, Revision, Span};
 use quorate_model::Feature;
 use quorate_states_language::definition::Definition;
-use quorate_states_language::execution::{Call, Execution, Input, Needs, Refusal, SKIP, Start, Status, Step, Version};
+use quorate_states_language::execution::{Execution, Input, Needs, Refusal, SKIP, Start, Step, TaskId, Version};
 use quorate_states_language::mock_file::TEST_CASE_BYTES_MAX;
 use quorate_states_language::time::Millis;
-use tokio::sync::OwnedMutexGuard;
+use tokio::sync::{OwnedMutexGuard, Semaphore};
 
-use crate::children::Iteration;
-use crate::host::offload;
+use crate::board::Board;
+use crate::host::{Evaluator, offload};
 use crate::layout::{self, Id};
-use crate::placement::Place;
-use crate::program::Parsed;
+use crate::placement::{Place, Placement};
+use crate::program::{Parsed, Programs};
 use crate::record::Agenda;
-use crate::store::{Shard, is_at, put, written};
-use crate::time::sleep;
-use crate::{Error, Herd, Invocation, Program, Record, lock};
+use crate::record_cache::RecordCache;
+use crate::records::Records;
+use crate::store::{Shard, Shards, is_at, put, written};
+use crate::timekeeper::Timekeeper;
+use crate::{Cluster, Error, Program, Record, lock};
 
 /// How often a step is tried while other nodes change the execution.
 const TRIES_MAX: usize = 200;
+/// How many steps of timers and calls a node takes at once.
+pub(crate) const BACKGROUND_STEPS_MAX: usize = 256;
 /// A step on more data than this runs on another thread, so that it delays no other execution.
 const SHORT_STEP_BYTES: usize = 32 << 10;
-/// How often, and with what pause, a start or a job looks whether the feature level that it needs has come.
-const LEVEL_CHECKS_MAX: usize = 30;
-const LEVEL_PAUSE: Duration = Duration::from_millis(100);
 
 /// A request to start an execution.
 pub struct Launch {
@@ -37,12 +37,21 @@ pub struct Launch {
     pub start: Start,
     /// What it runs.
     pub program: Arc<Program>,
-    /// Under which name [`Herd::executions`] lists it; `None` for an express execution.
+    /// Under which name [`Search::executions`](crate::Search::executions) lists it; `None` for an express execution.
     pub group: Option<String>,
     /// A short text that its record keeps for the API.
     pub note: Option<String>,
     /// Its parent has given it up. It is stored as aborted before its first step, so that a start which is still on its way finds it.
     pub is_stopped: bool,
+}
+
+/// A child of a map run, and the call of its parent that concerns it.
+pub(crate) struct Iteration {
+    pub start: Start,
+    pub program: Arc<Program>,
+    pub map_run_arn: String,
+    pub is_express: bool,
+    pub call: TaskId,
 }
 
 /// Lets the steps of one execution at this node take turns, since all but one of them would fail to commit.
@@ -81,7 +90,23 @@ type Applied = Option<Result<Record, Refusal>>;
 /// What a step does. If it refuses, it must have changed nothing.
 type Change<T> = Arc<dyn Fn(&mut Record, &mut Step<'_>) -> Result<T, Refusal> + Send + Sync>;
 
-impl Herd {
+/// Starts executions, and commits their steps.
+pub struct Steps {
+    pub(crate) cluster: Arc<dyn Cluster>,
+    pub(crate) shards: Arc<Shards>,
+    pub(crate) board: Arc<Board>,
+    pub(crate) time: Arc<Timekeeper>,
+    pub(crate) evaluator: Arc<Evaluator>,
+    pub(crate) placement: Arc<Placement>,
+    pub(crate) programs: Arc<Programs>,
+    pub(crate) records: Arc<Records>,
+    pub(crate) cache: Arc<Mutex<RecordCache>>,
+    pub(crate) turns: Turns,
+    /// A timer or a call takes a permit before its step.
+    pub(crate) background: Semaphore,
+}
+
+impl Steps {
     /// Starts an execution, and runs it up to its first effects. If its ARN exists, returns that execution with `false`.
     ///
     /// # Errors
@@ -98,11 +123,11 @@ impl Herd {
             None => (None, program.is_express, 0),
         };
         let (id, (program_id, program_bytes)) = (Id::of(&start.arn), program.stored().clone());
-        self.known_shards().await?;
-        let parsed = self.parsed(program).await?;
+        self.shards.opened().await?;
+        let parsed = self.programs.parsed(program).await?;
         let version = self.version_for(&start).await?;
-        let now = self.now();
-        start.token_prefix = format!("{id}{:016x}{:016x}", self.random(), self.random());
+        let now = self.time.now();
+        start.token_prefix = format!("{id}{:016x}{:016x}", self.cluster.random(), self.cluster.random());
         let mock_bytes = if start.mocks.is_some() { TEST_CASE_BYTES_MAX } else { 0 };
         let (token_prefix, bytes) = (start.token_prefix.clone(), start.input.len() + mock_bytes);
         let work = move |step: &mut Step<'_>| {
@@ -131,7 +156,7 @@ impl Herd {
             match self.create(id, &conditions, &writes).await {
                 Ok(Some((shard, revision))) => {
                     (record.shard, record.revision) = (shard.index, revision);
-                    self.0.board.count_step();
+                    self.board.count_step();
                     self.note_step(shard.index, &record, agenda);
                     return Ok((record, true));
                 }
@@ -139,7 +164,7 @@ impl Herd {
                 Err(error @ Error::Unknown(_)) if unknown.is_none() => unknown = Some(error),
                 Err(error) => return Err(unknown.unwrap_or(error)),
             }
-            if let Some(found) = self.load_by_id(id).await.map_err(|error| unknown.clone().unwrap_or(error))? {
+            if let Some(found) = self.records.load_by_id(id).await.map_err(|error| unknown.clone().unwrap_or(error))? {
                 let is_this = found.execution.describe_briefly().start.token_prefix == token_prefix;
                 return Ok((found, is_this));
             }
@@ -153,7 +178,7 @@ impl Herd {
 
     /// Writes the first step of an execution, unless a condition fails, an earlier shard has the execution, or shards were added.
     async fn create(&self, id: Id, conditions: &[Compare], writes: &[Op]) -> Result<Option<(&Shard, Revision)>, Error> {
-        let Some(Place { shard, fence }) = self.place(id).await? else { return Ok(None) };
+        let Some(Place { shard, fence }) = self.placement.place(id).await? else { return Ok(None) };
         let revision = shard.write([conditions, &[fence]].concat(), writes.to_vec()).await?;
         Ok(revision.map(|revision| (shard, revision)))
     }
@@ -161,7 +186,7 @@ impl Herd {
     /// The version of a new record.
     async fn version_for(&self, start: &Start) -> Result<Version, Error> {
         let wanted = if start.mocks.is_some() { Feature::ThirdExecutions.level() } else { 0 };
-        let level = self.wait_for_level(wanted).await;
+        let level = self.cluster.wait_for_level(wanted).await;
         Record::version_for(start, level)
     }
 
@@ -171,45 +196,13 @@ impl Herd {
     /// [`Error::Refused`], until all nodes are upgraded.
     pub async fn check_level_of(&self, definition: &Definition) -> Result<(), Error> {
         let Some(field) = definition.field_of_fourth_version() else { return Ok(()) };
-        match self.wait_for_level(Feature::FourthExecutions.level()).await {
+        match self.cluster.wait_for_level(Feature::FourthExecutions.level()).await {
             level if Feature::FourthExecutions.is_on(level) => Ok(()),
             level => Err(Error::Refused(format!(
                 "{field} needs {}, and the cluster is at {level}: upgrade all nodes",
                 Feature::FourthExecutions
             ))),
         }
-    }
-
-    /// The feature level, after a short wait if it is below `wanted`: a cluster that has just been founded needs a moment to reach it.
-    pub(crate) async fn wait_for_level(&self, wanted: u32) -> u32 {
-        for _ in 0..LEVEL_CHECKS_MAX {
-            if self.0.cluster.level() >= wanted {
-                break;
-            }
-            sleep(LEVEL_PAUSE).await;
-        }
-        self.0.cluster.level()
-    }
-
-    /// Reads an execution to describe it. Of its large texts, the record has only the input and the output.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn load(&self, arn: &str) -> Result<Option<Record>, Error> {
-        self.load_by_id(Id::of(arn)).await
-    }
-
-    pub(crate) async fn load_by_id(&self, id: Id) -> Result<Option<Record>, Error> {
-        self.load_with(id, Needs::Description).await
-    }
-
-    /// Reads a record without any of its parts.
-    pub(crate) async fn load_briefly(&self, id: Id) -> Result<Option<Record>, Error> {
-        self.load_with(id, Needs::Nothing).await
-    }
-
-    pub(crate) async fn load_with(&self, id: Id, needs: Needs) -> Result<Option<Record>, Error> {
-        self.find(id, |shard| self.load_from(shard, id, needs)).await
     }
 
     /// Applies an input. Returns `None` if there is no such execution.
@@ -253,66 +246,19 @@ impl Herd {
         Box::pin(async { Ok(stepping.await?.map(|(record, outcome)| outcome.map(|()| record))) })
     }
 
-    /// Whether a task of this run of the execution may still be attempted. Once that is false, it stays so.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn may_call(&self, arn: &str, run: &str) -> Result<bool, Error> {
-        let Some(record) = self.load_briefly(Id::of(arn)).await? else { return Ok(false) };
-        let described = record.execution.describe_briefly();
-        // After any other end than a success, a redrive may follow.
-        Ok(Id::of(described.start.token_prefix).to_string() == run && described.status != Status::Succeeded)
-    }
-
-    /// Whether the execution still waits for the outcome of this operation. A node that was paused or cut off may go on with a call
-    /// that the next head has finished long ago.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn awaits(&self, invocation: &Invocation) -> Result<bool, Error> {
-        let loaded = self.load_with(Id::of(&invocation.execution_arn), Needs::Everything).await?;
-        let Some(Record { execution, .. }) = loaded else { return Ok(false) };
-        let is_same_run = Id::of(execution.describe_briefly().start.token_prefix).to_string() == invocation.run;
-        let mut calls = execution.agenda().calls.into_iter().filter_map(|task| execution.call(task));
-        let is_its =
-            |call| matches!(call, Call::Invoke { operation_id, .. } if operation_id == invocation.operation_id);
-        Ok(is_same_run && calls.any(is_its))
-    }
-
-    /// Waits until an execution has ended.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn ended(&self, arn: &str) -> Result<Option<Record>, Error> {
-        self.until(arn, Record::has_ended).await
-    }
-
-    /// Waits for a condition that holds only after the end of an execution.
-    pub(crate) async fn until(&self, arn: &str, holds: fn(&Record) -> bool) -> Result<Option<Record>, Error> {
-        let id = Id::of(arn);
-        loop {
-            let end = self.0.board.end_of(id); // before the read, so that no end is missed
-            match self.load_by_id(id).await? {
-                Some(record) if !holds(&record) => drop(record),
-                found => return Ok(found),
-            }
-            end.wait().await;
-        }
-    }
-
     /// Loads an execution, changes it and commits it. Repeats that while other nodes are faster.
     pub(crate) async fn step<T: Send + 'static>(&self, id: Id, change: Change<T>) -> Result<Stepped<T>, Error> {
-        let _turn = self.0.turns.take(id).await;
+        let _turn = self.turns.take(id).await;
         for _ in 0..TRIES_MAX {
             let cached = self.cached_record(id);
             let is_cached = cached.is_some();
-            let loaded = if is_cached { cached } else { self.load_with(id, Needs::Everything).await? };
+            let loaded = if is_cached { cached } else { self.records.load_with(id, Needs::Everything).await? };
             let Some(mut record) = loaded else { return Ok(None) };
-            let shard = self.shard_with(&record);
-            record.execution = self.0.cluster.before_step(record.execution);
-            let parsed = self.parsed_for(&record).await?;
-            let version = record.version.max(Record::version_at(self.0.cluster.level()));
-            let now = self.time_of(&record);
+            let shard = self.shards.at(record.shard);
+            record.execution = self.cluster.before_step(record.execution);
+            let parsed = self.programs.parsed_for(&record).await?;
+            let version = record.version.max(Record::version_at(self.cluster.level()));
+            let now = self.time.time_of(&record);
             let (change, bytes) = (Arc::clone(&change), record.stored_bytes + record.part_bytes());
             let work = move |step: &mut Step<'_>| {
                 let before = record.indexed();
@@ -335,7 +281,7 @@ impl Herd {
                     continue;
                 };
                 record.revision = revision;
-                self.0.board.count_step();
+                self.board.count_step();
             } else if is_cached {
                 continue; // only the stored record can refuse
             }
@@ -347,24 +293,17 @@ impl Herd {
 
     /// Tells the board of a record, and keeps its parts. Keeps the record, too, if a worker is likely to take its next step soon.
     fn note_step(&self, shard: usize, record: &Record, agenda: Option<Agenda>) {
-        lock(&self.0.records).keep_parts(record);
+        lock(&self.cache).keep_parts(record);
         if agenda.as_ref().is_some_and(|agenda| !agenda.activities.is_empty() || !record.unconfirmed.is_empty()) {
-            lock(&self.0.records).keep(record);
+            lock(&self.cache).keep(record);
         }
-        self.0.board.note(shard, record.id, record.revision, agenda, self.now());
+        self.board.note(shard, record.id, record.revision, agenda, self.time.now());
     }
 
     /// Takes a record from the cache, unless the board has heard of another step.
     fn cached_record(&self, id: Id) -> Option<Record> {
-        let record = lock(&self.0.records).take(id)?;
-        (self.0.board.revision(record.shard, id) == Some(record.revision)).then_some(record)
-    }
-
-    /// The time of an execution, which never goes back. It is ahead of this node's if a node with a faster clock has taken a step.
-    pub(crate) fn time_of(&self, record: &Record) -> Millis {
-        let now = self.now();
-        let lead = self.0.board.lead(record.shard, record.id);
-        now.saturating_add(lead).max(record.stepped)
+        let record = lock(&self.cache).take(id)?;
+        (self.board.revision(record.shard, id) == Some(record.revision)).then_some(record)
     }
 
     async fn evaluate<T: Send + 'static>(
@@ -376,7 +315,7 @@ impl Herd {
         work: impl FnOnce(&mut Step<'_>) -> T + Send + 'static,
     ) -> Result<T, Error> {
         let is_short = !parsed.uses_jsonata && bytes + parsed.program.definition.len() <= SHORT_STEP_BYTES;
-        let mut host = self.host();
+        let mut host = self.evaluator.host();
         let run = move || {
             let definition = &parsed.definition;
             let result = work(&mut Step { definition, now, version, host: &mut host, events: Vec::new() });

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, try_join_all};
@@ -14,15 +15,19 @@ use ring::rand::{SystemRandom, generate};
 use serde::de::DeserializeOwned;
 use tokio::sync::Mutex;
 
+use crate::Error;
 use crate::group_commit::Group;
 use crate::layout;
 use crate::outages::Outages;
-use crate::{Error, Herd};
+use crate::time::sleep;
 
 /// The most shards.
 pub const SHARD_COUNT_MAX: u32 = 64;
 /// The name of the first shard. The others have their number after it.
 pub const FIRST_SHARD: &str = "@workflows";
+/// How often, and with what pause, a start or a job looks whether the feature level that it needs has come.
+const LEVEL_CHECKS_MAX: usize = 30;
+const LEVEL_PAUSE: Duration = Duration::from_millis(100);
 
 /// A revision, and the changes up to it.
 pub type Changes = (Revision, Vec<Event>);
@@ -44,13 +49,13 @@ pub trait Cluster: Send + Sync {
     fn shard_count(&self) -> u32;
 
     /// How long an execution is kept after its end, if the cluster has decided that.
-    fn retention(&self) -> Option<std::time::Duration> {
+    fn retention(&self) -> Option<Duration> {
         None
     }
 
     /// After how long without progress an execution is listed as stuck.
-    fn stuck_after(&self) -> std::time::Duration {
-        std::time::Duration::MAX
+    fn stuck_after(&self) -> Duration {
+        Duration::MAX
     }
 
     /// The cluster's feature level, as far as this node knows.
@@ -72,6 +77,19 @@ pub trait Cluster: Send + Sync {
     /// A number that nobody can guess. Only a simulation has another source than the kernel.
     fn random(&self) -> u64 {
         u64::from_ne_bytes(generate(&SystemRandom::new()).expect("a kernel that has booted has randomness").expose())
+    }
+}
+
+impl dyn Cluster {
+    /// The feature level, after a short wait if it is below `wanted`: a cluster that has just been founded needs a moment to reach it.
+    pub(crate) async fn wait_for_level(&self, wanted: u32) -> u32 {
+        for _ in 0..LEVEL_CHECKS_MAX {
+            if self.level() >= wanted {
+                break;
+            }
+            sleep(LEVEL_PAUSE).await;
+        }
+        self.level()
     }
 }
 
@@ -103,6 +121,7 @@ pub(crate) struct Shard {
 
 /// The shards that this node has opened.
 pub(crate) struct Shards {
+    cluster: Arc<dyn Cluster>,
     /// How many there were at the first use.
     first_count: AtomicUsize,
     count: AtomicUsize,
@@ -117,27 +136,31 @@ pub fn shard_name(index: usize) -> String {
     if index == 0 { FIRST_SHARD.to_owned() } else { format!("{FIRST_SHARD}-{index}") }
 }
 
-impl Herd {
-    /// The shards that this node has heard of. The first call in the life of a cluster creates them.
-    pub(crate) async fn known_shards(&self) -> Result<&[Shard], Error> {
-        if self.0.shards.known().is_empty() {
-            Box::pin(self.open_first_shards()).await?;
-        }
-        Ok(self.0.shards.known())
+impl Shards {
+    pub fn new(cluster: Arc<dyn Cluster>) -> Self {
+        let lists = (0..=SHARD_COUNT_MAX).map(|_| OnceLock::new()).collect();
+        Self { cluster, first_count: 0.into(), count: 0.into(), lists, opening: Mutex::default() }
     }
 
-    pub(crate) async fn first_shard(&self) -> Result<&Shard, Error> {
-        Ok(&self.known_shards().await?[0])
+    /// The shards that this node has heard of. The first call in the life of a cluster creates them.
+    pub async fn opened(&self) -> Result<&[Shard], Error> {
+        if self.known().is_empty() {
+            Box::pin(self.open_first_shards()).await?;
+        }
+        Ok(self.known())
+    }
+
+    pub async fn first(&self) -> Result<&Shard, Error> {
+        Ok(&self.opened().await?[0])
     }
 
     async fn open_first_shards(&self) -> Result<(), Error> {
-        let (cluster, shards) = (&self.0.cluster, &self.0.shards);
-        let _opening = shards.opening.lock().await;
-        if !shards.known().is_empty() {
+        let _opening = self.opening.lock().await;
+        if !self.known().is_empty() {
             return Ok(());
         }
         let first = self.open_shard(0).await?;
-        let (key, wanted) = (layout::shard_count(), cluster.shard_count().clamp(1, SHARD_COUNT_MAX));
+        let (key, wanted) = (layout::shard_count(), self.cluster.shard_count().clamp(1, SHARD_COUNT_MAX));
         if first.get(&key).await?.is_none() {
             let decide = put(key.clone(), wanted.to_string());
             first.write(vec![is_at(&key, Revision(0))], vec![decide]).await.map_err(unsent)?;
@@ -145,20 +168,19 @@ impl Herd {
         let count = decode(&first.get(&key).await?.unwrap_or_default().value)?;
         // One after the other, so that each gets a head of its own.
         for index in 1..count {
-            cluster.add(&shard_name(index)).await?;
+            self.cluster.add(&shard_name(index)).await?;
         }
-        shards.set(self.extended(&[first], count).await?);
+        self.set(self.extended(&[first], count).await?);
         Ok(())
     }
 
     /// Opens the shards that were added, if this node knows of fewer than `count`.
-    pub(crate) async fn open_up_to(&self, count: usize) -> Result<(), Error> {
-        let shards = &self.0.shards;
-        if shards.known().len() >= count {
+    pub async fn open_up_to(&self, count: usize) -> Result<(), Error> {
+        if self.known().len() >= count {
             return Ok(());
         }
-        let _opening = shards.opening.lock().await;
-        shards.set(self.extended(shards.known(), count).await?);
+        let _opening = self.opening.lock().await;
+        self.set(self.extended(self.known(), count).await?);
         Ok(())
     }
 
@@ -167,20 +189,16 @@ impl Herd {
         Ok([known, &added].concat())
     }
 
-    pub(crate) async fn open_shard(&self, index: usize) -> Result<Shard, Error> {
-        let store = self.0.cluster.open(&shard_name(index)).await?;
+    pub async fn open_shard(&self, index: usize) -> Result<Shard, Error> {
+        let store = self.cluster.open(&shard_name(index)).await?;
         Ok(Shard::new(index, store))
     }
-}
 
-impl Default for Shards {
-    fn default() -> Self {
-        let lists = (0..=SHARD_COUNT_MAX).map(|_| OnceLock::new()).collect();
-        Self { first_count: 0.into(), count: 0.into(), lists, opening: Mutex::default() }
+    /// The shard from which this node has read a record, or to which it has written one.
+    pub fn at(&self, index: usize) -> &Shard {
+        &self.known()[index]
     }
-}
 
-impl Shards {
     /// Empty until the first shards are open.
     pub fn known(&self) -> &[Shard] {
         self.lists[self.count.load(Ordering::Acquire)].get().map_or(&[], Vec::as_slice)

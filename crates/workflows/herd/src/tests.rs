@@ -8,6 +8,7 @@ mod memory;
 mod sizes;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::future::join_all;
@@ -60,7 +61,7 @@ async fn engines<const N: usize>(retention: Duration) -> (Arc<MemoryCluster>, [H
     let engines = [(); N].map(|()| Herd::new(cluster.clone(), None, retention));
     for herd in engines.clone() {
         herd.set_tasks(Arc::new(Echo::default()));
-        herd.shards().await.expect("the store answers");
+        herd.placement.shards().await.expect("the store answers");
         tokio::spawn(async move { herd.run().await });
     }
     (cluster, engines)
@@ -101,17 +102,17 @@ async fn start_with(herd: &Herd, name: impl std::fmt::Display, program: &Arc<Pro
         note: None,
         is_stopped: false,
     };
-    timeout(PATIENCE, async { while herd.start(launch()).await.is_err() {} }).await.expect("it starts");
+    timeout(PATIENCE, async { while herd.steps.start(launch()).await.is_err() {} }).await.expect("it starts");
 }
 
 async fn claim(herd: &Herd) -> Claimed {
-    herd.poll(ACTIVITY, None, PATIENCE).await.expect("the store answers").expect("a task is offered")
+    herd.activities.poll(ACTIVITY, None, PATIENCE).await.expect("the store answers").expect("a task is offered")
 }
 
 async fn succeed(herd: &Herd, claimed: &Claimed, output: &str) -> Result<(), TokenError> {
     loop {
         if let Ok(answered) =
-            herd.answer(&claimed.token, |task| Input::Succeed { task, output: output.to_owned() }).await
+            herd.activities.answer(&claimed.token, |task| Input::Succeed { task, output: output.to_owned() }).await
         {
             return answered;
         }
@@ -119,11 +120,15 @@ async fn succeed(herd: &Herd, claimed: &Claimed, output: &str) -> Result<(), Tok
 }
 
 async fn ended(herd: &Herd, name: impl std::fmt::Display) -> Record {
-    timeout(PATIENCE, herd.ended(&arn(name))).await.expect("it ends").expect("the store answers").expect("it exists")
+    timeout(PATIENCE, herd.records.ended(&arn(name)))
+        .await
+        .expect("it ends")
+        .expect("the store answers")
+        .expect("it exists")
 }
 
 async fn events(herd: &Herd, record: &Record, from: u64, reverse: bool, limit: usize) -> Vec<Value> {
-    let lines = herd.history(record, from, reverse, limit).await.expect("the store answers");
+    let lines = herd.records.history(record, from, reverse, limit).await.expect("the store answers");
     lines.iter().map(|line| serde_json::from_str(line).expect("an event is JSON")).collect()
 }
 
@@ -209,8 +214,11 @@ async fn histories_and_lists_are_paged_in_both_directions() {
     let (mut names, mut cursor) = (Vec::new(), None);
     for _ in 0..3 {
         let page;
-        (page, cursor) =
-            herd.executions(&["machine"], &Filter::default(), cursor.as_deref(), 3).await.expect("the store answers");
+        (page, cursor) = herd
+            .search
+            .executions(&["machine"], &Filter::default(), cursor.as_deref(), 3)
+            .await
+            .expect("the store answers");
         names.extend(page.into_iter().map(|summary| summary.name));
     }
     names.sort();
@@ -223,7 +231,7 @@ async fn one_answer_searches_many_machines_that_were_busy_by_turns() {
     start(&herd, "model", &sequence(&[json!({ "Type": "Pass" })])).await;
     let model = ended(&herd, "model").await.indexed().summary;
     let groups = Vec::from_iter((0..20).map(|at| format!("m{at}")));
-    let shards = herd.shards().await.expect("the store answers");
+    let shards = herd.placement.shards().await.expect("the store answers");
     for burst in 0..200 {
         let group = layout::Id::of(&groups[burst % groups.len()]);
         let summary = |at: usize| {
@@ -237,7 +245,7 @@ async fn one_answer_searches_many_machines_that_were_busy_by_turns() {
     }
     let groups = Vec::from_iter(groups.iter().map(String::as_str));
     let filter = Filter { status: Some(Status::Failed), ..Filter::default() };
-    let (found, cursor) = herd.executions(&groups, &filter, None, 50).await.expect("the store answers");
+    let (found, cursor) = herd.search.executions(&groups, &filter, None, 50).await.expect("the store answers");
     assert_eq!((found.len(), cursor), (1, None));
 }
 
@@ -249,14 +257,14 @@ async fn an_operation_id_takes_effect_once_and_resources_combine_by_their_rules(
     };
     start(&herd, "first", &operation("a", "SERIAL")).await;
     let first = claim(&herd).await;
-    let listed = herd.operations_on("account").await.expect("the store answers");
+    let listed = herd.operations.operations_on("account").await.expect("the store answers");
     assert_eq!((listed.len(), &listed[0]["executionArn"]), (1, &json!(arn("first"))));
     start(&herd, "rejected", &operation("b", "REJECT")).await;
     assert_eq!(ended(&herd, "rejected").await.execution.describe().error.as_deref(), Some("Quorate.Conflict"));
     start(&herd, "repeated", &operation("a", "SERIAL")).await;
     start(&herd, "later", &operation("c", "COMMUTE")).await;
     assert!(
-        herd.poll(ACTIVITY, None, Duration::from_millis(100)).await.expect("the store answers").is_none(),
+        herd.activities.poll(ACTIVITY, None, Duration::from_millis(100)).await.expect("the store answers").is_none(),
         "both wait"
     );
     assert_eq!(succeed(&herd, &first, "7").await, Ok(()));
@@ -301,13 +309,13 @@ async fn a_call_that_two_heads_make_is_in_doubt_if_one_is_turned_away() {
         let (news, heard) = tokio::sync::watch::channel(quorate_kv::Revision(0));
         tokio::spawn(async move {
             let _news = news;
-            let tenure = terms::Tenure::begin(terms::Term(term + 1), herd.first_shard().await.expect("it is open"));
-            herd.run_execution(layout::Id::of(arn("both")), heard, tenure, false).await
+            let tenure = terms::Tenure::begin(terms::Term(term + 1), herd.shards.first().await.expect("it is open"));
+            herd.driver.runners.clone().run_execution(layout::Id::of(arn("both")), heard, tenure, false).await
         });
     }
     let decided = async {
         loop {
-            let record = heads[0].load(&arn("both")).await.expect("the store answers").expect("it has started");
+            let record = heads[0].records.load(&arn("both")).await.expect("the store answers").expect("it has started");
             if record.has_ended() || record.execution.is_compensating() {
                 return record.execution.describe();
             }
@@ -324,9 +332,9 @@ async fn a_registration_that_arrives_after_the_end_of_its_execution_is_not_liste
     let run = layout::Id::of(ended(&herd, "over").await.execution.describe().start.token_prefix);
     let owner = operations::Owner { execution_arn: arn("over"), run, author: None };
     let affects = vec![("account".to_owned(), quorate_states_language::execution::Rule::Serial)];
-    let begun = herd.begin_operation(owner, "late".to_owned(), json!({}), affects).await;
+    let begun = herd.operations.begin_operation(owner, "late".to_owned(), json!({}), affects).await;
     assert!(matches!(begun, Ok(Ok(_))), "{begun:?}");
-    assert_eq!(herd.operations_on("account").await, Ok(Vec::new()));
+    assert_eq!(herd.operations.operations_on("account").await, Ok(Vec::new()));
 }
 
 #[tokio::test]
@@ -348,7 +356,7 @@ async fn nothing_is_left_of_an_execution_that_has_expired() {
 /// The record of an execution as the store has it.
 async fn stored(herd: &Herd, name: &str) -> quorate_kv::KeyValue {
     let id = layout::Id::of(arn(name));
-    let shard = &herd.shards().await.expect("the store answers")[id.shard(2)];
+    let shard = &herd.placement.shards().await.expect("the store answers")[id.shard(2)];
     shard.get(&layout::record(id)).await.expect("the store answers").expect("it exists")
 }
 
@@ -387,10 +395,10 @@ async fn a_short_jump_of_the_clock_ends_no_long_wait_and_holds_up_no_short_one()
     start(&herd, "long", &sequence(&[json!({ "Type": "Wait", "Seconds": 3_600 })])).await;
     cluster.shift_wall_clock(86_400);
     start(&herd, "short", &sequence(&[json!({ "Type": "Wait", "Seconds": 1 })])).await;
-    herd.apply(&arn("long"), Input::Tick).await.expect("the store answers");
+    herd.steps.apply(&arn("long"), Input::Tick).await.expect("the store answers");
     cluster.shift_wall_clock(0);
     ended(&herd, "short").await;
-    assert!(herd.load(&arn("long")).await.expect("the store answers").is_some_and(|long| !long.has_ended()));
+    assert!(herd.records.load(&arn("long")).await.expect("the store answers").is_some_and(|long| !long.has_ended()));
 }
 
 #[tokio::test]

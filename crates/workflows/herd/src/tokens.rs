@@ -2,10 +2,13 @@
 
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::ops::Range;
+use std::sync::Arc;
 
+use crate::Error;
 use crate::activities::PREFIX_DIGITS;
+use crate::board::Board;
 use crate::layout::Id;
-use crate::{Error, Herd};
+use crate::records::Records;
 
 /// With fewer digits of a token, too much of its proof is missing to guess the rest.
 pub const TOKEN_DIGITS_MIN: usize = Id::DIGITS + Id::DIGITS / 2;
@@ -20,7 +23,13 @@ pub struct FoundToken {
     pub machine_arn: Option<String>,
 }
 
-impl Herd {
+/// Finds task tokens in texts.
+pub struct Tokens {
+    pub(crate) board: Arc<Board>,
+    pub(crate) records: Arc<Records>,
+}
+
+impl Tokens {
     /// The tokens in each of these texts.
     ///
     /// # Errors
@@ -28,7 +37,7 @@ impl Herd {
     pub async fn find_tokens(&self, texts: &[&[u8]]) -> Result<Vec<Vec<FoundToken>>, Error> {
         let runs: Vec<Vec<Range<usize>>> = texts.iter().map(|text| hexadecimal_runs(text)).collect();
         if runs.iter().any(|runs| !runs.is_empty()) {
-            self.catch_up().await?;
+            self.records.catch_up().await?;
         }
         let (mut machines, mut all) = (BTreeMap::new(), Vec::new());
         for (text, runs) in texts.iter().zip(runs) {
@@ -36,7 +45,7 @@ impl Herd {
             for run in runs {
                 for (at, id) in self.unfinished_in(text, &run).await {
                     if let Entry::Vacant(unknown) = machines.entry(id) {
-                        let record = self.load_briefly(id).await?;
+                        let record = self.records.load_briefly(id).await?;
                         unknown.insert(record.map(|it| it.execution.describe_briefly().start.machine_arn));
                     }
                     let proof = at + Id::DIGITS..run.end.min(at + PREFIX_DIGITS);
@@ -54,7 +63,7 @@ impl Herd {
         loop {
             let turn: Vec<_> = ids.by_ref().take(IDS_AT_ONCE).collect();
             let is_last = turn.len() < IDS_AT_ONCE;
-            found.extend(self.0.board.unfinished_among(turn.into_iter()));
+            found.extend(self.board.unfinished_among(turn.into_iter()));
             if is_last {
                 return found;
             }

@@ -1,27 +1,13 @@
 //! The engine of a cluster that has never had a workflow. The first use of shards creates them, which cannot be undone.
 //! So until then, requests that only read are answered from one empty shard, by the same code and with the same errors as later.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use futures_util::future::BoxFuture;
 use quorate_kv::budget::Budget;
 use quorate_kv::{MemoryTable, Revision, Span, Txn, TxnDone, View};
 
-use crate::store::Shard;
-use crate::{Changes, Error, Herd, Store};
+use crate::{Changes, Error, Store};
 
-impl Herd {
-    /// An engine on the same cluster that finds nothing, creates no shard, and refuses to write. It must not be run.
-    #[must_use]
-    pub fn unused(&self) -> Self {
-        let unused = Self::new(Arc::clone(&self.0.cluster), None, Duration::ZERO);
-        unused.0.shards.set(vec![Shard::new(0, Arc::new(EmptyStore))]);
-        unused
-    }
-}
-
-struct EmptyStore;
+pub(crate) struct EmptyStore;
 
 impl Store for EmptyStore {
     fn txn(&self, txn: Txn) -> BoxFuture<'_, Result<(Revision, TxnDone), Error>> {

@@ -33,7 +33,7 @@ impl Api {
             if let Some(activity) = self.read::<Activity>(&key::activity(&arn)).await? {
                 return created(activity.value.created);
             }
-            let (mut change, now) = (Change::default(), self.herd.now());
+            let (mut change, now) = (Change::default(), self.herd.time.now());
             change.expect(key::activity(&arn), 0);
             change.put(key::activity(&arn), &Activity { created: now });
             change.put(key::tags(&arn), &tags);
@@ -69,7 +69,7 @@ impl Api {
 
     pub(crate) async fn get_activity_task(&self, request: &Request) -> Answer {
         self.activity(request.text("activityArn")).await?;
-        match self.herd.poll(request.text("activityArn"), request.owned("workerName"), POLL_WAIT).await? {
+        match self.herd.activities.poll(request.text("activityArn"), request.owned("workerName"), POLL_WAIT).await? {
             Some(task) => {
                 answer(json!({"taskToken": task.token, "input": task.input, "operationId": task.operation_id}))
             }
@@ -102,10 +102,10 @@ impl Api {
 
     /// The activities of a program that do not exist. Their tasks fail, as on AWS, instead of waiting for ever.
     pub(crate) async fn missing_activities(&self, runnable: &Runnable) -> Result<Vec<String>, Exception> {
-        let (mut missing, now) = (Vec::new(), self.herd.now());
+        let (mut missing, now) = (Vec::new(), self.herd.time.now());
         if now.abs_diff(runnable.activities_seen.load(Ordering::Relaxed)) > EXISTENCE_MILLIS_MAX {
             for arn in &runnable.activities {
-                if self.herd.get(&key::activity(arn)).await?.is_none() {
+                if self.herd.catalog.get(&key::activity(arn)).await?.is_none() {
                     missing.push(arn.clone());
                 }
             }
@@ -118,7 +118,7 @@ impl Api {
 
     async fn answer_task(&self, request: &Request, input: impl Fn(TaskId) -> Input + Send + Sync) -> Answer {
         let gone = "'Provided task does not exist anymore'";
-        match self.herd.answer(request.text("taskToken"), input).await? {
+        match self.herd.activities.answer(request.text("taskToken"), input).await? {
             Ok(()) => empty(),
             Err(TokenError::Invalid) => Err(Exception::invalid_token()),
             Err(TokenError::NoExecution) => {

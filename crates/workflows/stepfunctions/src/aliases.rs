@@ -35,7 +35,7 @@ impl Api {
                 None if aliases.len() >= ALIASES_MAX => return Err(Exception::quota("aliases", ALIASES_MAX)),
                 None => {}
             }
-            let (mut change, now) = (Change::default(), self.herd.now());
+            let (mut change, now) = (Change::default(), self.herd.time.now());
             machine.value.last_alias += 1;
             let alias = Alias { number: machine.value.last_alias, created: now, updated: now, description, routes };
             change.put(key::alias(&machine_arn, name), &alias);
@@ -62,7 +62,7 @@ impl Api {
                 alias.routes = self.routes(&machine_arn, weights).await?;
             }
             if alias != current.value {
-                alias.updated = self.herd.now();
+                alias.updated = self.herd.time.now();
             }
             let mut change = Change::default();
             change.put(current.key, &alias);

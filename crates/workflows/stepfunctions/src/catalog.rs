@@ -266,7 +266,7 @@ pub fn encode(value: &impl Serialize) -> String {
 
 impl Api {
     pub(crate) async fn read<T: DeserializeOwned>(&self, key: &str) -> Result<Option<Stored<T>>, Exception> {
-        self.herd.get(key).await?.map(Stored::decode).transpose()
+        self.herd.catalog.get(key).await?.map(Stored::decode).transpose()
     }
 
     /// The first `limit` documents with this prefix after a key.
@@ -276,7 +276,7 @@ impl Api {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Vec<Stored<T>>, Exception> {
-        self.herd.list(prefix, after, limit).await?.into_iter().map(Stored::decode).collect()
+        self.herd.catalog.list(prefix, after, limit).await?.into_iter().map(Stored::decode).collect()
     }
 
     /// A page of the documents with this prefix, and the token of the next page.
@@ -292,7 +292,7 @@ impl Api {
     }
 
     pub(crate) async fn read_source(&self, id: &str) -> Result<Option<Source>, Exception> {
-        let Some(document) = self.herd.get(&key::source(id)).await? else { return Ok(None) };
+        let Some(document) = self.herd.catalog.get(&key::source(id)).await? else { return Ok(None) };
         let text = str::from_utf8(&document.value).map_err(|error| Exception::unreadable(&document.key, error))?;
         let (settings, definition) = text.split_once('\n').unwrap_or_default();
         let settings = serde_json::from_str(settings).map_err(|error| Exception::unreadable(&document.key, error))?;
@@ -316,7 +316,7 @@ impl Api {
 
     /// Returns whether the conditions held.
     pub(crate) async fn commit(&self, change: Change) -> Result<bool, Exception> {
-        Ok(self.herd.update(&change.expected, change.writes).await?)
+        Ok(self.herd.catalog.update(&change.expected, change.writes).await?)
     }
 
     /// Commits a change together with the machine that it concerns, if that machine has not changed since it was read.

@@ -29,7 +29,7 @@ impl Api {
                 && filter.accepts(&one.summary)
                 && after.is_none_or(|after| place(one) > after)
         };
-        let mut all = self.herd.concerned(concern, is_wanted).await?;
+        let mut all = self.herd.monitor.concerned(concern, is_wanted).await?;
         if let Some(machine) = machine.as_ref().filter(|_| all.is_empty() && after.is_none()) {
             self.machine(machine).await?; // a mistyped name must not look like good news
         }

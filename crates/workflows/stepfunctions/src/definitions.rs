@@ -77,12 +77,12 @@ impl Api {
             ));
         };
         let has_mock = request.get("mock").is_some();
-        let (mut request, now) = (request.into_value(), self.herd.now());
+        let (mut request, now) = (request.into_value(), self.herd.time.now());
         request["region"] = json!(caller.region());
         request["account"] = json!(caller.account());
         let check = caller.result_check();
         let (calls, mut received) = mpsc::channel(1);
-        let test = self.herd.with_host(move |host| {
+        let test = self.herd.evaluator.with_host(move |host| {
             let _permit = permit;
             test_state(&request, now, host, check, &mut |call| {
                 let (reply, outcome) = std::sync::mpsc::channel();
@@ -115,7 +115,7 @@ impl Api {
         author: &dyn Caller,
     ) -> Result<Option<Vec<Value>>, Exception> {
         let definition = self.valid_definition(text, is_express).await?;
-        self.herd.check_level_of(&definition).await?;
+        self.herd.steps.check_level_of(&definition).await?;
         let review = author.review(&definition).await;
         if !review.errors.is_empty() {
             return Err(invalid_definition(&review.errors));
@@ -137,7 +137,7 @@ impl Api {
     ) -> Result<Result<Definition, Vec<Diagnostic>>, Exception> {
         let permit = self.parses.clone().acquire_owned().await.expect("nobody closes the semaphore");
         let text = text.to_owned();
-        let parse = self.herd.with_host(move |host| {
+        let parse = self.herd.evaluator.with_host(move |host| {
             let _permit = permit; // the thread goes on if the request is dropped
             Definition::parse(&text, is_express, host)
         });

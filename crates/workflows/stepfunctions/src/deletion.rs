@@ -72,10 +72,10 @@ impl Api {
     async fn delete_if_small(&self, arn: &str) -> Result<(), Exception> {
         let Some(machine) = self.doomed_machine(arn).await? else { return Ok(()) };
         let (executions, more) =
-            self.herd.executions(&[&machine.value.id], &Filter::default(), None, BATCH_MAX).await?;
+            self.herd.search.executions(&[&machine.value.id], &Filter::default(), None, BATCH_MAX).await?;
         if more.is_none() && executions.iter().all(|summary| summary.status != Status::Running) {
             for some in executions.chunks(CONCURRENCY_MAX) {
-                try_join_all(some.iter().map(|summary| self.herd.forget(&summary.arn))).await?;
+                try_join_all(some.iter().map(|summary| self.herd.expiry.forget(&summary.arn))).await?;
             }
             self.delete_parts(arn, &machine.value.id).await?;
         }
@@ -86,7 +86,8 @@ impl Api {
         let Some(Stored { value: machine, .. }) = self.doomed_machine(arn).await? else { return Ok(()) };
         if self.for_each_execution(&machine, Some(Status::Running), |execution| self.abort(execution, arn)).await? == 0
         {
-            self.for_each_execution(&machine, None, async |execution| self.herd.forget(&execution).await).await?;
+            self.for_each_execution(&machine, None, async |execution| self.herd.expiry.forget(&execution).await)
+                .await?;
             while self.delete_parts(arn, &machine.id).await? {}
         }
         Ok(())
@@ -103,7 +104,7 @@ impl Api {
         let (mut count, mut cursor) = (0, None);
         loop {
             let (executions, next) =
-                self.herd.executions(&[&machine.id], &filter, cursor.as_deref(), BATCH_MAX).await?;
+                self.herd.search.executions(&[&machine.id], &filter, cursor.as_deref(), BATCH_MAX).await?;
             for some in executions.chunks(CONCURRENCY_MAX) {
                 count += try_join_all(some.iter().map(|summary| act(summary.arn.clone()))).await?.len();
             }
@@ -115,11 +116,11 @@ impl Api {
     }
 
     async fn abort(&self, arn: String, machine_arn: &str) -> Result<(), Error> {
-        let record = self.herd.load(&arn).await?;
+        let record = self.herd.records.load(&arn).await?;
         // Each round finds an execution again while it compensates, and a stop is a write.
         if record.is_some_and(|record| !record.execution.is_compensating()) {
             let cause = Some(format!("State machine {machine_arn} has been deleted"));
-            self.herd.apply(&arn, Input::Stop { error: None, cause }).await?;
+            self.herd.steps.apply(&arn, Input::Stop { error: None, cause }).await?;
         }
         Ok(())
     }
@@ -129,7 +130,7 @@ impl Api {
         let Some(mut machine) = self.doomed_machine(arn).await?.filter(|machine| machine.value.id == id) else {
             return Ok(false);
         };
-        let (left, _) = self.herd.executions(&[id], &Filter::default(), None, 1).await?;
+        let (left, _) = self.herd.search.executions(&[id], &Filter::default(), None, 1).await?;
         if !left.is_empty() {
             return Ok(false);
         }

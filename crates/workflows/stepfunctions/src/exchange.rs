@@ -44,7 +44,7 @@ impl Api {
             tasks_max: tasks_max as usize,
             wait: Duration::from_millis(request.number("waitMillis").unwrap_or(0)),
         };
-        let Exchanged { receipts, assignments } = self.herd.exchange(exchange).await;
+        let Exchanged { receipts, assignments } = self.herd.exchanges.exchange(exchange).await;
         let mut answer = json!({});
         answer["receipts"] = receipts.into_iter().map(name_of).collect();
         answer["tasks"] = assignments.into_iter().map(task).collect();

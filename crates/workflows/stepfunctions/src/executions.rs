@@ -51,7 +51,7 @@ impl Api {
     pub(crate) async fn wait_for_execution(&self, request: &Request) -> Answer {
         let arn = Arn::execution(request.text("executionArn"))?.text;
         if let Some(millis) = request.number("waitMillis") {
-            timeout(Duration::from_millis(millis), self.herd.ended(arn)).await.transpose()?;
+            timeout(Duration::from_millis(millis), self.herd.records.ended(arn)).await.transpose()?;
         }
         self.describe_execution(request).await
     }
@@ -60,8 +60,8 @@ impl Api {
         let arn = Arn::execution(request.text("executionArn"))?.text;
         let (error, cause) = (request.owned("error"), request.owned("cause"));
         let stopped = match error.as_deref() {
-            Some(SKIP) => self.herd.skip(arn, cause, caller.invocation_id()).await?,
-            _ => self.herd.apply(arn, Input::Stop { error, cause }).await?,
+            Some(SKIP) => self.herd.steps.skip(arn, cause, caller.invocation_id()).await?,
+            _ => self.herd.steps.apply(arn, Input::Stop { error, cause }).await?,
         };
         let mut record = match stopped.ok_or_else(|| Exception::no_execution(arn))? {
             Ok(record) => record,
@@ -69,17 +69,17 @@ impl Api {
         };
         // Clients expect that an execution without steps to undo has ended when they get the answer.
         if record.execution.only_waits_for_children()
-            && let Some(Ok(Some(ended))) = timeout(CHILDREN_WAIT_MAX, self.herd.ended(arn)).await
+            && let Some(Ok(Some(ended))) = timeout(CHILDREN_WAIT_MAX, self.herd.records.ended(arn)).await
         {
             record = ended;
         }
         // An execution that compensates has not ended yet.
-        answer(json!({"stopDate": date(record.execution.describe().stopped.unwrap_or_else(|| self.herd.now()))}))
+        answer(json!({"stopDate": date(record.execution.describe().stopped.unwrap_or_else(|| self.herd.time.now()))}))
     }
 
     pub(crate) async fn park_execution(&self, request: &Request) -> Answer {
         let arn = Arn::execution(request.text("executionArn"))?.text;
-        let parked = self.herd.apply(arn, Input::Park { reason: request.owned("reason") }).await?;
+        let parked = self.herd.steps.apply(arn, Input::Park { reason: request.owned("reason") }).await?;
         match parked.ok_or_else(|| Exception::no_execution(arn))? {
             Ok(record) => answer(json!({"compensation": record.execution.describe().compensation})),
             Err(_) => Err(Exception::client(
@@ -102,10 +102,10 @@ impl Api {
         {
             return Err(refused("State machine is in DELETING status"));
         }
-        let redriven = self.herd.redrive(arn.text, request.owned("clientToken")).await?;
+        let redriven = self.herd.steps.redrive(arn.text, request.owned("clientToken")).await?;
         match redriven.ok_or_else(|| Exception::no_execution(arn.text))? {
             Ok(record) => answer(
-                json!({"redriveDate": date(record.execution.describe().redriven.unwrap_or_else(|| self.herd.now()))}),
+                json!({"redriveDate": date(record.execution.describe().redriven.unwrap_or_else(|| self.herd.time.now()))}),
             ),
             Err(Refusal::NotRedrivable(reason)) => Err(refused(reason)),
             Err(_) => Err(refused("Execution cannot be redriven")),
@@ -122,7 +122,8 @@ impl Api {
             return Err(Exception::invalid_token());
         }
         let remaining = if is_reverse { from } else { last - from + 1 };
-        let mut events = self.herd.history(&record, from, is_reverse, remaining.min(page.size as u64) as usize).await?;
+        let mut events =
+            self.herd.records.history(&record, from, is_reverse, remaining.min(page.size as u64) as usize).await?;
         let count = events.len() as u64;
         if count == 0 {
             return Err(Exception::no_execution(arn.text)); // its time was up just now
@@ -138,13 +139,13 @@ impl Api {
     }
 
     pub(crate) async fn list_operations(&self, request: &Request) -> Answer {
-        answer(json!({"operations": self.herd.operations_on(request.text("resource")).await?}))
+        answer(json!({"operations": self.herd.operations.operations_on(request.text("resource")).await?}))
     }
 
     /// The execution that a request is about.
     pub(crate) async fn execution<'a>(&self, request: &'a Request) -> Result<(Arn<'a>, Record), Exception> {
         let arn = Arn::execution(request.text("executionArn"))?;
-        Ok((arn, self.herd.load(arn.text).await?.ok_or_else(|| Exception::no_execution(arn.text))?))
+        Ok((arn, self.herd.records.load(arn.text).await?.ok_or_else(|| Exception::no_execution(arn.text))?))
     }
 }
 

@@ -42,7 +42,7 @@ impl Api {
         let is_svg = request.optional("format") == Some("svg");
         let turn = self.replays.clone().acquire_owned().await.expect("nobody closes the semaphore");
         let definition = self.valid_definition(definition, false).await?;
-        let draw = self.herd.with_host(move |_| {
+        let draw = self.herd.evaluator.with_host(move |_| {
             let _turn = turn; // the thread goes on if the request is dropped
             answer(picture(&definition, None, is_svg))
         });
@@ -80,7 +80,8 @@ impl Api {
         let described = record.execution.describe();
         let (mut events, mut bytes) = (Vec::new(), 0);
         while (events.len() as u64) < described.event_count && events.len() < EVENTS_MAX && bytes < HISTORY_BYTES_MAX {
-            let more = self.herd.history(&record, events.len() as u64 + 1, false, EVENTS_MAX - events.len()).await?;
+            let more =
+                self.herd.records.history(&record, events.len() as u64 + 1, false, EVENTS_MAX - events.len()).await?;
             if more.is_empty() {
                 return Err(Exception::no_execution(arn.text)); // its time was up just now
             }
@@ -109,7 +110,7 @@ impl Api {
             reported["truncatedAt"] = json!((!is_whole).then_some(count));
             answer(reported)
         };
-        self.herd.with_definition(&record, work).await?
+        self.herd.programs.with_definition(&record, work).await?
     }
 }
 

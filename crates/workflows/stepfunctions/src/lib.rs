@@ -170,7 +170,7 @@ impl Api {
     async fn repeat<F: Future<Output = Result<Duration, Exception>>>(&self, what: &str, work: impl Fn() -> F) {
         loop {
             let mut pause = BACKGROUND_INTERVAL;
-            if self.herd.leads() {
+            if self.herd.driver.leads() {
                 match work().await {
                     Ok(pause_max) => pause = pause.min(pause_max),
                     Err(exception) => tracing::debug!("{what} of workflows have to wait: {exception}"),
@@ -253,6 +253,6 @@ impl Api {
 
     /// An id that nobody else has.
     fn random_id(&self) -> u128 {
-        u128::from(self.herd.random()) << 64 | u128::from(self.herd.random())
+        u128::from(self.herd.cluster.random()) << 64 | u128::from(self.herd.cluster.random())
     }
 }

@@ -23,7 +23,7 @@ impl Api {
     pub(crate) async fn create_machine(&self, request: &Request, caller: &dyn Caller) -> Answer {
         arn::check_name(request.text("name"))?;
         let arn = arn::prefix(caller, MACHINE)? + request.text("name");
-        let (is_express, now) = (request.optional("type") == Some("EXPRESS"), self.herd.now());
+        let (is_express, now) = (request.optional("type") == Some("EXPRESS"), self.herd.time.now());
         let tags = tags::merge(Vec::new(), request, &arn)?;
         let source = revise(blank(now), request, caller)?;
         let warnings = self.check_definition(&source.definition, is_express, caller).await?;
@@ -92,7 +92,7 @@ impl Api {
                 warnings = self.check_definition(&source.definition, machine.is_express, caller).await?;
                 checked_as_express = Some(machine.is_express);
             }
-            let (mut change, now) = (Change::default(), self.herd.now());
+            let (mut change, now) = (Change::default(), self.herd.time.now());
             if source != current {
                 if machine.published.take().is_none() {
                     change.delete(key::source(&machine.source));
@@ -157,7 +157,7 @@ impl Api {
 
     pub(crate) async fn describe_machine_for_execution(&self, request: &Request) -> Answer {
         let (arn, record) = self.execution(request).await?;
-        let program = self.herd.program(&record).await?;
+        let program = self.herd.programs.of(&record).await?;
         let settings = serde_json::from_str(&program.about).map_err(|error| Exception::unreadable(arn.text, error))?;
         let source = Source { settings, definition: program.definition.clone() };
         let definition = self.parse_definition(&source.definition, program.is_express).await?.ok();

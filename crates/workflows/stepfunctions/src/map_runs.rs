@@ -52,7 +52,7 @@ impl Api {
             tolerated_count: request.number("toleratedFailureCount"),
             tolerated_percentage: request.get("toleratedFailurePercentage").and_then(Value::as_f64),
         };
-        match self.herd.apply(&record.execution.describe().start.arn, update).await? {
+        match self.herd.steps.apply(&record.execution.describe().start.arn, update).await? {
             Some(Ok(_)) => empty(),
             Some(Err(_)) => Err(completed()),
             None => Err(Exception::no_resource(arn)),
@@ -61,7 +61,7 @@ impl Api {
 
     /// The execution of a map run, and the run's description.
     pub(crate) async fn map_run(&self, arn: &str) -> Result<(Record, Value), Exception> {
-        let record = self.herd.map_run(arn).await?.ok_or_else(|| Exception::no_resource(arn))?;
+        let record = self.herd.records.map_run(arn).await?.ok_or_else(|| Exception::no_resource(arn))?;
         let run = record.execution.map_runs().into_iter().find(|run| run["mapRunArn"] == arn);
         Ok((record, run.ok_or_else(|| Exception::no_resource(arn))?))
     }

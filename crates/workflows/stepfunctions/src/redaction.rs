@@ -24,7 +24,7 @@ impl Api {
         let mut text = answer.into_bytes();
         let encoded = decoded_runs(&text);
         let texts: Vec<_> = std::iter::once(&text).chain(encoded.iter().map(|(_, it)| it)).map(Vec::as_slice).collect();
-        let found = self.herd.find_tokens(&texts).await?;
+        let found = self.herd.tokens.find_tokens(&texts).await?;
         let mut verdicts = BTreeMap::new();
         let starts = std::iter::once(None).chain(encoded.iter().map(|(start, _)| Some(*start)));
         for (start, tokens) in starts.zip(found) {

@@ -63,7 +63,7 @@ impl Api {
         };
         let input = request.optional("input").unwrap_or("{}");
         check_input(input)?;
-        let now = self.herd.now();
+        let now = self.herd.time.now();
         let first = self.next_tick(&times, now).await?;
         let first = first.map_err(|reason| Exception::validation(format!("Invalid cron expression: {reason}")))?;
         let machine_arn = target.machine();
@@ -130,7 +130,7 @@ impl Api {
 
     /// Fires the earliest ticks that are due, and returns the time until the next one.
     pub(crate) async fn fire_schedules(&self) -> Result<Duration, Exception> {
-        let (ticks, now) = (self.read_many::<Due>(key::DUE, None, BATCH_MAX).await?, self.herd.now());
+        let (ticks, now) = (self.read_many::<Due>(key::DUE, None, BATCH_MAX).await?, self.herd.time.now());
         let Some(first) = ticks.first() else { return Ok(Duration::MAX) };
         let outcomes =
             join_all(ticks.iter().filter(|tick| tick.value.at <= now).map(|tick| self.fire(&tick.value))).await;
@@ -148,7 +148,7 @@ impl Api {
         let mut last_checked = last_checked.lock().await;
         let ticks = self.read_many::<Due>(key::DUE, last_checked.as_deref(), CHECKED_MAX).await?;
         *last_checked = ticks.get(CHECKED_MAX - 1).map(|last| last.key.clone());
-        let now = self.herd.now();
+        let now = self.herd.time.now();
         let wrong = ticks.iter().filter(|tick| tick.value.computed > now + SKEW_MILLIS_MAX);
         for outcome in join_all(wrong.map(|tick| self.correct(&tick.value, now))).await {
             outcome?;
@@ -184,7 +184,7 @@ impl Api {
             Err(exception) => tracing::warn!("the schedule {name} of {machine_arn} started no execution: {exception}"),
         }
         // If this node's time has just come back from the future, the next tick still follows from that future.
-        let now = self.herd.now().max(*at);
+        let now = self.herd.time.now().max(*at);
         let after = now.saturating_sub(CATCH_UP_MILLIS_MAX).max(*at);
         stored.value.due = self.next_tick(&stored.value.times, after).await?.ok();
         let mut change = Change::after(&stored);
@@ -195,7 +195,7 @@ impl Api {
     /// The search for a date that never comes takes a while, so it runs on another thread.
     async fn next_tick(&self, times: &Times, after: Millis) -> Result<Result<Millis, String>, Exception> {
         let times = times.clone();
-        Ok(self.herd.with_host(move |_| times.next(after)).await?)
+        Ok(self.herd.evaluator.with_host(move |_| times.next(after)).await?)
     }
 
     async fn schedules(&self, machine_arn: &str) -> Result<Vec<Stored<Schedule>>, Exception> {

@@ -40,8 +40,9 @@ impl Api {
             None => self.groups_of_all_machines().await?,
         };
         let groups: Vec<_> = groups.iter().map(String::as_str).collect();
-        let (summaries, cursor) = self.herd.executions(&groups, &filter, page.position.as_deref(), page.size).await?;
-        let reasons = self.herd.reasons(Concern::Parked, &summaries).await;
+        let (summaries, cursor) =
+            self.herd.search.executions(&groups, &filter, page.position.as_deref(), page.size).await?;
+        let reasons = self.herd.monitor.reasons(Concern::Parked, &summaries).await;
         let described = summaries.iter().zip(reasons.iter().map(|reason| Some((Concern::Parked, reason.as_deref()?))));
         let items: Value = described.map(|(summary, concern)| item(summary, map_run_arn, concern)).collect();
         answer(json!({"executions": items, "nextToken": cursor.map(|cursor| page.token(&cursor))}))
@@ -50,7 +51,8 @@ impl Api {
     pub(crate) async fn count_executions(&self, request: &Request) -> Answer {
         let group = self.group(request).await?;
         let page = Page::new(request, &json!(["count", group]).to_string())?;
-        let (mut tally, cursor) = self.herd.count(group.as_deref(), &filter(request), page.position.as_deref()).await?;
+        let (mut tally, cursor) =
+            self.herd.counter.count(group.as_deref(), &filter(request), page.position.as_deref()).await?;
         // The children of map runs are listed under their run, so they are counted only there.
         tally.retain(|arn, _| group.is_some() || Arn::unqualified(arn).is_ok());
         let items: Value =

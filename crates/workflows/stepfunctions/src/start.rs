@@ -88,7 +88,8 @@ impl Api {
             // The execution runs, so no error from here on may say that nothing happened.
             let arn = &described.start.arn;
             let lost = |reason: &str| Exception::from(Error::Unknown(format!("{arn} has started, but {reason}")));
-            let ended = self.herd.ended(arn).await.map_err(|error| lost(&format!("its end was not seen: {error}")))?;
+            let ended =
+                self.herd.records.ended(arn).await.map_err(|error| lost(&format!("its end was not seen: {error}")))?;
             record = ended.ok_or_else(|| lost("is no longer kept"))?;
             described = record.execution.describe();
         }
@@ -135,10 +136,10 @@ impl Api {
             missing_activities: self.missing_activities(&runnable).await?,
             mocks,
         };
-        let counts = self.herd.counts();
+        let counts = self.herd.monitor.counts();
         if (counts.running >= RUNNING_MAX || counts.calling >= CALLING_MAX)
             && !order.is_cancelled
-            && self.herd.load(&start.arn).await?.is_none()
+            && self.herd.records.load(&start.arn).await?.is_none()
         {
             let message =
                 format!("At most {RUNNING_MAX} executions may run, and {CALLING_MAX} wait for a call. Stop some.");
@@ -151,7 +152,7 @@ impl Api {
             note: (note.origin.is_some() || note.trace_header.is_some()).then(|| encode(&note)),
             is_stopped: order.is_cancelled,
         };
-        let (record, is_new) = self.herd.start(launch).await?;
+        let (record, is_new) = self.herd.steps.start(launch).await?;
         let Some(input) = input_if_named.filter(|_| !is_new) else { return Ok(record) };
         let existing = record.execution.describe();
         let is_own = note.origin.is_some() && Note::of(&record).origin == note.origin;
@@ -176,7 +177,7 @@ impl Api {
     }
 
     pub(crate) async fn has_origin(&self, arn: &str, origin: u128) -> Result<bool, Error> {
-        let record = self.herd.load(arn).await?;
+        let record = self.herd.records.load(arn).await?;
         Ok(record.is_some_and(|record| Note::of(&record).origin == Some(uuid(origin))))
     }
 

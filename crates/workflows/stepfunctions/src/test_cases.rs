@@ -33,7 +33,7 @@ impl Api {
         let definition = self.valid_definition(definition, false).await?;
         let permit = self.parses.clone().acquire_owned().await.expect("nobody closes the semaphore");
         let (machine, name) = (machine.to_owned(), name.to_owned());
-        let read = self.herd.with_host(move |_| {
+        let read = self.herd.evaluator.with_host(move |_| {
             let _permit = permit; // the thread goes on if the request is dropped
             let file =
                 read_mock_file(&path).map_err(|reason| missing(&format!("The mock file cannot be read: {reason}")))?;

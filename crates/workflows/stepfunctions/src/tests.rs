@@ -221,7 +221,7 @@ async fn lost_answers_are_unknown_and_leave_nothing_behind_after_a_deletion() {
     for _ in 0..10 {
         api.finish_deletions().await.expect("reads are not lost");
     }
-    let left = api.herd.list("", None, 10).await.expect("reads are not lost");
+    let left = api.herd.catalog.list("", None, 10).await.expect("reads are not lost");
     assert_eq!(left.iter().map(|document| &document.key).collect::<Vec<_>>(), [""; 0]);
 }
 
@@ -248,7 +248,7 @@ async fn a_schedule_is_corrected_also_if_the_clock_came_back_while_a_tick_fired(
     cluster.set_clock(0);
     let (ahead, right) = (node(&cluster), node(&cluster));
     create(&right, "STANDARD").await;
-    let begun = right.herd.now();
+    let begun = right.herd.time.now();
     cluster.shift_wall_clock(86_400);
     must(&ahead, "PutSchedule", json!({"stateMachineArn": MACHINE, "name": "s", "everySeconds": 60})).await;
     cluster.shift_wall_clock(0);

@@ -32,8 +32,13 @@ impl Api {
                 Some(number) => self.read(&key::version(arn, number)).await?.map(|stored| stored.value),
                 None => {
                     let mut change = Change::default();
-                    let version =
-                        publish(arn, &mut machine.value, request.owned("description"), self.herd.now(), &mut change)?;
+                    let version = publish(
+                        arn,
+                        &mut machine.value,
+                        request.owned("description"),
+                        self.herd.time.now(),
+                        &mut change,
+                    )?;
                     self.commit_to(&machine, change).await?.then_some(version)
                 }
             };

@@ -207,12 +207,12 @@ impl Workflows {
     /// The queue of the activity with this ARN, as this node sees it. The caller has checked permissions.
     #[must_use]
     pub fn queue(&self, activity_arn: &str) -> Queue {
-        self.started().map(|engine| engine.herd.queue(activity_arn)).unwrap_or_default()
+        self.started().map(|engine| engine.herd.pollers.queue(activity_arn)).unwrap_or_default()
     }
 
     /// Adds the metrics to the page for Prometheus.
     pub fn put_metrics(&self, page: &mut Page) {
-        let counts = self.started().map(|engine| engine.herd.counts()).unwrap_or_default();
+        let counts = self.started().map(|engine| engine.herd.monitor.counts()).unwrap_or_default();
         page.gauge("quorate_workflow_executions_running", "Unfinished executions of the cluster.", counts.running);
         let help = "Executions of the cluster whose compensation waits for a person.";
         page.gauge("quorate_workflow_executions_parked", help, counts.parked);
@@ -225,20 +225,20 @@ impl Workflows {
     /// How many executions of the cluster wait for a person, as far as this node knows. Asking does not start the engine.
     #[must_use]
     pub fn parked_count(&self) -> u64 {
-        self.started().map_or(0, |engine| engine.herd.counts().parked)
+        self.started().map_or(0, |engine| engine.herd.monitor.counts().parked)
     }
 
     /// How many executions of the cluster have made no progress for a set time, as far as this node knows.
     #[must_use]
     pub fn stuck_count(&self) -> u64 {
-        self.started().map_or(0, |engine| engine.herd.counts().stuck)
+        self.started().map_or(0, |engine| engine.herd.monitor.counts().stuck)
     }
 
     /// Starts no more calls, and lets those under way finish, until `stop_grace_ms` after `told`: the time when the node was told to stop.
     pub async fn finish_calls(&self, told: Instant) {
         let Some(Engine { runtime, herd, .. }) = self.started() else { return };
         let (herd, grace) = (herd.clone(), Duration::from_millis(self.0.config.stop_grace_ms));
-        let mut finishing = runtime.spawn(async move { herd.finish_calls().await });
+        let mut finishing = runtime.spawn(async move { herd.driver.finish_calls().await });
         let left = || grace.saturating_sub(told.elapsed());
         if timeout(left().min(QUIET_STOP_MAX), &mut finishing).await.is_ok() {
             return;

@@ -44,7 +44,7 @@ impl Workflows {
         if !stores::exists(frontend, FIRST_SHARD).await.map_err(unread)? {
             return Ok(ShardList::default());
         }
-        let running = self.with_herd(|herd| async move { herd.running_by_shard().await }).await?;
+        let running = self.with_herd(|herd| async move { herd.placement.running_by_shard().await }).await?;
         let state = frontend.topology.newest_state().await.map_err(unread)?;
         let rows = chains(&state).zip(running).map(|((name, keyspace, members), running)| ShardRow {
             name,
@@ -72,7 +72,7 @@ impl Workflows {
         let state = frontend.topology.newest_state().await.map_err(unread)?;
         let for_each_node = in_service(&state).count().max(before.shards.len()) as u32;
         let count = count.unwrap_or(for_each_node.min(SHARD_COUNT_MAX));
-        self.with_herd(|herd| async move { herd.grow(count).await }).await?;
+        self.with_herd(|herd| async move { herd.placement.grow(count).await }).await?;
         let unknown = |_| HerdError::Unknown(format!("workflows have {count} shards, which cannot be listed now"));
         self.shards(frontend).await.map_err(unknown).map_err(refusal)
     }

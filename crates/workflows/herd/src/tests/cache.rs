@@ -21,9 +21,9 @@ async fn a_record_and_its_parts_are_cached_for_one_to_two_generations() {
         for name in ["soon", "late"] {
             start(&herd, name, &program).await;
         }
-        let large = herd.load(&arn("large")).await.expect("the store answers").expect("it exists");
-        let has_parts = || !lock(&herd.0.records).parts(large.id, large.parts.keys().copied()).is_empty();
-        let is_cached = |name| lock(&herd.0.records).take(Id::of(arn(name))).is_some();
+        let large = herd.records.load(&arn("large")).await.expect("the store answers").expect("it exists");
+        let has_parts = || !lock(&herd.records.cache).parts(large.id, large.parts.keys().copied()).is_empty();
+        let is_cached = |name| lock(&herd.records.cache).take(Id::of(arn(name))).is_some();
         sleep(GENERATION_TIME * 3 / 2).await;
         assert!(is_cached("soon"));
         assert!(has_parts());

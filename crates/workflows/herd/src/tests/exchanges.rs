@@ -15,7 +15,7 @@ fn heartbeat(assignment: &Assignment) -> Report {
 }
 
 async fn take(herd: &Herd, tasks_max: usize) -> Vec<Assignment> {
-    herd.exchange(Exchange { wait: PATIENCE, ..wish(Vec::new(), tasks_max) }).await.assignments
+    herd.exchanges.exchange(Exchange { wait: PATIENCE, ..wish(Vec::new(), tasks_max) }).await.assignments
 }
 
 /// An engine without a driver, so that only workers use the store, and the executions of so many tasks each.
@@ -41,7 +41,7 @@ async fn a_round_of_results_and_claims_costs_one_write_for_each_shard_and_no_rea
     let (cluster, herd) = started(16, 10).await;
     let mut assignments = take(&herd, 16).await;
     for _ in 0..10 {
-        let answer = herd.exchange(wish(assignments.iter().map(result).collect(), 16)).await;
+        let answer = herd.exchanges.exchange(wish(assignments.iter().map(result).collect(), 16)).await;
         assert_eq!(answer.receipts, [Receipt::Accepted; 16]);
         assignments = answer.assignments;
     }
@@ -74,7 +74,7 @@ async fn a_task_that_waits_comes_before_the_one_that_a_result_makes_due() {
     let (mut assignments, mut order) = (take(&herd, 1).await, Vec::new());
     while let [assignment] = &assignments[..] {
         order.push(assignment.task.token[..32].to_owned());
-        assignments = herd.exchange(wish(vec![result(assignment)], 1)).await.assignments;
+        assignments = herd.exchanges.exchange(wish(vec![result(assignment)], 1)).await.assignments;
     }
     assert_eq!(order, [0, 1, 2, 0, 1, 2].map(|name| layout::Id::of(arn(name)).to_string()));
 }
@@ -86,7 +86,7 @@ async fn a_result_claims_no_task_of_another_activity_and_counts_once() {
     let report = result(&take(&herd, 1).await[0]);
     let forged =
         Report { token: format!("{}{}{}", &report.token[..32], "0".repeat(32), &report.token[64..]), ..report.clone() };
-    let answer = herd.exchange(wish(vec![forged, report.clone(), report], 5)).await;
+    let answer = herd.exchanges.exchange(wish(vec![forged, report.clone(), report], 5)).await;
     assert_eq!(answer.receipts, [Receipt::Gone, Receipt::Accepted, Receipt::Gone]);
     assert!(answer.assignments.is_empty());
 }
@@ -98,13 +98,13 @@ async fn only_a_claim_without_a_report_is_offered_again() {
         start(&herd, name, &sequence(&[task(json!({}))])).await;
     }
     let [kept, lost] = take(&herd, 2).await.try_into().expect("two tasks wait");
-    assert_eq!(herd.exchange(wish(vec![heartbeat(&kept)], 0)).await.receipts, [Receipt::Accepted]);
+    assert_eq!(herd.exchanges.exchange(wish(vec![heartbeat(&kept)], 0)).await.receipts, [Receipt::Accepted]);
     let [again] = take(&herd, 2).await.try_into().expect("one task is offered again");
     assert_eq!((again.task.token, again.is_redelivered, lost.is_redelivered), (lost.task.token, true, false));
 
-    let steps = herd.counts().steps;
-    assert_eq!(herd.exchange(wish(vec![heartbeat(&kept)], 0)).await.receipts, [Receipt::Accepted]);
-    assert_eq!(herd.counts().steps, steps, "a heartbeat that moves no timer is not written");
+    let steps = herd.monitor.counts().steps;
+    assert_eq!(herd.exchanges.exchange(wish(vec![heartbeat(&kept)], 0)).await.receipts, [Receipt::Accepted]);
+    assert_eq!(herd.monitor.counts().steps, steps, "a heartbeat that moves no timer is not written");
 }
 
 #[tokio::test]
@@ -129,8 +129,8 @@ async fn a_cached_record_does_not_refuse_what_another_node_has_made_possible() {
     let (cluster, herd) = started(1, 2).await;
     let first = take(&herd, 1).await;
     let other = Herd::new(cluster, None, PATIENCE);
-    let second = other.exchange(wish(vec![result(&first[0])], 1)).await.assignments;
-    assert_eq!(herd.exchange(wish(vec![result(&second[0])], 0)).await.receipts, [Receipt::Accepted]);
+    let second = other.exchanges.exchange(wish(vec![result(&first[0])], 1)).await.assignments;
+    assert_eq!(herd.exchanges.exchange(wish(vec![result(&second[0])], 0)).await.receipts, [Receipt::Accepted]);
 }
 
 #[tokio::test]
@@ -143,13 +143,14 @@ async fn a_receipt_does_not_wait_for_a_claim_in_a_silent_shard() {
     }
     // Only the tasks of the silent shard stay, since their claims do not end.
     let queue = [layout::Id::of(ACTIVITY)];
-    for (id, task) in herd.0.board.take_oldest(&queue, 16, 0) {
+    for (id, task) in herd.records.board.take_oldest(&queue, 16, 0) {
         if (id.shard(2) == 0) != is_in_first_shard {
-            herd.0.board.end_claim(Some(id.shard(2)), id, task);
+            herd.records.board.end_claim(Some(id.shard(2)), id, task);
         }
     }
-    assert!(herd.queue(ACTIVITY).queued > 0);
-    let answer = timeout(PATIENCE / 2, herd.exchange(wish(vec![result(&first[0])], 1))).await.expect("it answers");
+    assert!(herd.pollers.queue(ACTIVITY).queued > 0);
+    let answer =
+        timeout(PATIENCE / 2, herd.exchanges.exchange(wish(vec![result(&first[0])], 1))).await.expect("it answers");
     assert_eq!(answer.receipts, [Receipt::Accepted]);
 }
 
@@ -165,7 +166,7 @@ async fn many_results_for_one_execution_are_spread_over_steps_of_bounded_size() 
     let mut reports: Vec<_> = take(&herd, 16).await.iter().map(large).collect();
     assert_eq!(reports.len(), 16);
     while !reports.is_empty() {
-        let receipts = herd.exchange(wish(reports.clone(), 0)).await.receipts;
+        let receipts = herd.exchanges.exchange(wish(reports.clone(), 0)).await.receipts;
         assert!(costs(&cluster)[2] < 1 << 20);
         assert!(receipts[0] == Receipt::Accepted && !receipts.contains(&Receipt::Gone), "{receipts:?}");
         reports.drain(..receipts.iter().filter(|receipt| **receipt == Receipt::Accepted).count());
@@ -176,7 +177,7 @@ async fn many_results_for_one_execution_are_spread_over_steps_of_bounded_size() 
 #[tokio::test]
 async fn a_step_that_is_refused_or_loses_does_not_harm_those_that_share_its_write() {
     let (_, herd) = started(0, 1).await;
-    let shard = herd.first_shard().await.expect("the store answers");
+    let shard = herd.shards.first().await.expect("the store answers");
     let write = |key: &'static str, revision| {
         let condition = store::is_at(&key.into(), quorate_kv::Revision(revision));
         shard.write_step(condition, vec![store::put(key.into(), "")])

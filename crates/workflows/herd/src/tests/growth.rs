@@ -8,17 +8,17 @@ const COUNT: usize = 48;
 
 async fn undriven(cluster: &Arc<MemoryCluster>) -> Herd {
     let herd = Herd::new(cluster.clone(), None, PATIENCE);
-    herd.shards().await.expect("the store answers");
+    herd.placement.shards().await.expect("the store answers");
     herd
 }
 
 async fn load(herd: &Herd, name: impl std::fmt::Display) -> Record {
-    herd.load(&arn(name)).await.expect("the store answers").expect("it exists")
+    herd.records.load(&arn(name)).await.expect("the store answers").expect("it exists")
 }
 
 async fn records_by_shard(herd: &Herd) -> Vec<usize> {
     let mut counts = Vec::new();
-    for shard in herd.shards().await.expect("the store answers") {
+    for shard in herd.placement.shards().await.expect("the store answers") {
         counts.push(shard.first(layout::records(), usize::MAX).await.expect("the store answers").len());
     }
     counts
@@ -30,7 +30,7 @@ async fn engines_that_know_different_numbers_of_shards_start_each_name_once() {
     let mut herds = Vec::new();
     let operator = undriven(&cluster).await;
     for count in [2, 3, 7] {
-        operator.grow(count).await.expect("it grows");
+        operator.placement.grow(count).await.expect("it grows");
         let some = join_all((0..COUNT).map(|_| undriven(&cluster))).await;
         herds.push(some);
     }
@@ -54,14 +54,14 @@ async fn an_engine_that_has_not_heard_of_new_shards_finds_and_lists_everything()
     let readers = join_all((0..=COUNT).map(|_| undriven(&cluster))).await;
     let herd = undriven(&cluster).await;
     for name in 0..COUNT {
-        herd.grow(2 + name as u32 / 12).await.expect("it grows");
+        herd.placement.grow(2 + name as u32 / 12).await.expect("it grows");
         start(&herd, name, &program).await;
     }
     for (name, reader) in readers[..COUNT].iter().enumerate() {
         let record = load(reader, name).await;
         assert_eq!(events(reader, &record, 1, false, 1).await[0]["type"], "ExecutionStarted");
     }
-    let listed = readers[COUNT].executions(&["machine"], &Filter::default(), None, 100).await;
+    let listed = readers[COUNT].search.executions(&["machine"], &Filter::default(), None, 100).await;
     assert_eq!(listed.expect("the store answers").0.len(), COUNT);
     assert!(records_by_shard(&herd).await.iter().all(|count| *count > 0));
 }
@@ -84,18 +84,18 @@ async fn a_start_costs_no_read_before_a_growth_and_none_once_the_strays_are_gone
     let clear = async || {
         let head = undriven(&cluster).await;
         let mut marks = Vec::new();
-        for shard in head.shards().await.expect("the store answers") {
-            head.clear(shard, 4, &mut layout::records()).await.expect("the store answers");
+        for shard in head.placement.shards().await.expect("the store answers") {
+            head.placement.clear(shard, 4, &mut layout::records()).await.expect("the store answers");
             marks.push(shard.mark(Mark::Cleared));
         }
         marks
     };
     assert_eq!(reads_of_starts().await, 0);
-    herd.grow(4).await.expect("it grows");
+    herd.placement.grow(4).await.expect("it grows");
     assert_eq!(clear().await, [0, 0, 4, 4]);
     assert!((1..COUNT).contains(&reads_of_starts().await));
     for name in 0..2 * COUNT {
-        herd.forget(&arn(name)).await.expect("the store answers");
+        herd.expiry.forget(&arn(name)).await.expect("the store answers");
     }
     assert_eq!(clear().await, [4; 4]);
     assert_eq!(reads_of_starts().await, 0);
@@ -141,7 +141,7 @@ impl Cluster for SlowCluster {
 #[tokio::test]
 async fn a_growth_waits_for_a_shard_that_begins_slowly() {
     let herd = Herd::new(Arc::new(SlowCluster(MemoryCluster::default(), 3.into())), None, PATIENCE);
-    herd.grow(4).await.expect("it grows");
+    herd.placement.grow(4).await.expect("it grows");
     assert_eq!(records_by_shard(&herd).await, [0; 4]);
 }
 
@@ -151,7 +151,7 @@ async fn shards_are_neither_removed_nor_added_before_the_upgrade() {
     let herd = undriven(&cluster).await;
     cluster.set_level(9);
     for count in [0, 1, 3, SHARD_COUNT_MAX + 1] {
-        assert!(matches!(herd.grow(count).await, Err(Error::Refused(_))), "{count}");
+        assert!(matches!(herd.placement.grow(count).await, Err(Error::Refused(_))), "{count}");
     }
     assert_eq!(lock(&cluster.stores).len(), 2);
 }

@@ -56,7 +56,7 @@ fn summary(name: String, started: u64, status: Status) -> Summary {
 
 /// Writes what the starts of these executions write for lists at a level. Their machines are their groups.
 async fn store_summaries(herd: &Herd, level: u32, summaries: &[Summary]) {
-    let shards = herd.shards().await.expect("the store answers");
+    let shards = herd.placement.shards().await.expect("the store answers");
     let version = Record::version_at(level);
     let writes = |summary: &Summary| -> Vec<Op> {
         let record =
@@ -73,7 +73,8 @@ async fn all_pages(herd: &Herd, groups: &[&str], filter: &Filter, limit: usize) 
     let (mut names, mut cursor) = (Vec::new(), None);
     loop {
         let page;
-        (page, cursor) = herd.executions(groups, filter, cursor.as_deref(), limit).await.expect("the store answers");
+        (page, cursor) =
+            herd.search.executions(groups, filter, cursor.as_deref(), limit).await.expect("the store answers");
         names.extend(page.into_iter().map(|summary| summary.name));
         if cursor.is_none() {
             return names;
@@ -82,21 +83,21 @@ async fn all_pages(herd: &Herd, groups: &[&str], filter: &Filter, limit: usize) 
 }
 
 async fn counted(herd: &Herd, group: Option<&str>, filter: &Filter) -> Tally {
-    let (tally, cursor) = herd.count(group, filter, None).await.expect("the store answers");
+    let (tally, cursor) = herd.counter.count(group, filter, None).await.expect("the store answers");
     assert_eq!(cursor, None);
     tally
 }
 
 async fn backfill(herd: &Herd) -> usize {
     let mut count = 0;
-    for shard in herd.shards().await.expect("the store answers") {
-        count += herd.backfill(shard).await.expect("the store answers").count;
+    for shard in herd.placement.shards().await.expect("the store answers") {
+        count += herd.driver.backfill.backfill(shard).await.expect("the store answers").count;
     }
     count
 }
 
 async fn stop(herd: &Herd, name: impl std::fmt::Display) {
-    let stopped = herd.apply(&arn(name), Input::Stop { error: None, cause: None }).await;
+    let stopped = herd.steps.apply(&arn(name), Input::Stop { error: None, cause: None }).await;
     assert!(matches!(stopped, Ok(Some(Ok(_)))));
 }
 
@@ -131,7 +132,7 @@ async fn a_search_reads_about_as_many_keys_as_it_returns() {
     ];
     for (filter, count, keys_max) in searches {
         keys_read(&cluster);
-        let (page, _) = herd.executions(&["machine"], &filter, None, 20).await.expect("the store answers");
+        let (page, _) = herd.search.executions(&["machine"], &filter, None, 20).await.expect("the store answers");
         let keys = keys_read(&cluster);
         assert!(page.len() == count && keys <= keys_max, "{filter:?} finds {} with {keys} keys", page.len());
     }
@@ -171,7 +172,7 @@ async fn searches_and_counts_cost_the_same_among_ten_times_the_executions() {
         let mut costs = Vec::new();
         for filter in &filters {
             spent();
-            herd.executions(&["machine"], filter, None, 20).await.expect("the store answers");
+            herd.search.executions(&["machine"], filter, None, 20).await.expect("the store answers");
             let search = spent();
             counted(&herd, Some("machine"), filter).await;
             costs.push([search, spent()]);
@@ -240,7 +241,7 @@ async fn executions_of_an_earlier_level_are_listed_before_during_and_after_the_b
     let any = Filter::default();
     let names = all_pages(&herd, &["machine"], &any, 1_000).await;
     let tally = counted(&herd, None, &any).await;
-    let (page, cursor) = herd.executions(&["machine"], &any, None, 10).await.expect("the store answers");
+    let (page, cursor) = herd.search.executions(&["machine"], &any, None, 10).await.expect("the store answers");
     assert_eq!(cursor, Some(format!("{}-{}", page[9].started, Id::of(&page[9].arn))), "as earlier releases write it");
 
     cluster.set_level(Feature::ThirdExecutions.level());
@@ -261,7 +262,7 @@ async fn executions_of_an_earlier_level_are_listed_before_during_and_after_the_b
     timeout(PATIENCE, futures_util::future::join(fill, look)).await.expect("the backfill ends");
     cluster.lose_every(0);
     assert_eq!(list_keys(&cluster), [0, 151, 151, 151]);
-    let (page, _) = herd.executions(&["machine"], &any, cursor.as_deref(), 1).await.expect("the store answers");
+    let (page, _) = herd.search.executions(&["machine"], &any, cursor.as_deref(), 1).await.expect("the store answers");
     assert_eq!(page[0].name, names[10]);
 
     // A node that has not heard of the level starts one more.
@@ -283,12 +284,12 @@ async fn the_backfill_names_an_execution_that_it_cannot_read_and_indexes_the_oth
     for name in 0..10 {
         start(&herd, name, &sequence(&[json!({ "Type": "Pass" })])).await;
     }
-    let damaged = herd.load(&arn(3)).await.expect("the store answers").expect("it has started");
-    let (shard, damage) = (herd.shard_with(&damaged), crate::store::put(crate::layout::record(damaged.id), "{"));
+    let damaged = herd.records.load(&arn(3)).await.expect("the store answers").expect("it has started");
+    let (shard, damage) = (herd.shards.at(damaged.shard), crate::store::put(crate::layout::record(damaged.id), "{"));
     shard.write(Vec::new(), vec![damage]).await.expect("the store answers");
     cluster.set_level(Feature::ThirdExecutions.level());
     assert_eq!(backfill(&herd).await, 9);
-    let round = herd.backfill(shard).await.expect("the store answers");
+    let round = herd.driver.backfill.backfill(shard).await.expect("the store answers");
     assert_eq!((round.count, round.failure.map(|(id, _)| id)), (0, Some(damaged.id)));
 }
 
@@ -305,11 +306,11 @@ async fn an_end_a_redrive_and_a_removal_leave_no_stale_key() {
         };
         stop(&herd, "one").await;
         is_only(Status::Aborted, false).await;
-        assert!(matches!(herd.redrive(&arn("one"), None).await, Ok(Some(Ok(_)))));
+        assert!(matches!(herd.steps.redrive(&arn("one"), None).await, Ok(Some(Ok(_)))));
         is_only(Status::Running, true).await;
         stop(&herd, "one").await;
         is_only(Status::Aborted, true).await;
-        herd.forget(&arn("one")).await.expect("the store answers");
+        herd.expiry.forget(&arn("one")).await.expect("the store answers");
         assert_eq!(list_keys(&cluster), [0; 4]);
     }
 }

@@ -18,7 +18,7 @@ impl MemoryCluster {
 
 async fn part_count(herd: &Herd) -> usize {
     let mut count = 0;
-    for shard in herd.shards().await.expect("the store answers").iter() {
+    for shard in herd.placement.shards().await.expect("the store answers").iter() {
         count += shard.first(Span::prefix(bytes::Bytes::from("b")), 1000).await.expect("the store answers").len();
     }
     count
@@ -100,7 +100,8 @@ async fn forty_iterations_with_different_large_inputs_run_at_once_and_leave_noth
     // A node that has seen nothing of the execution fails it, and redrives it.
     let cold = Herd::new(cluster.clone(), None, PATIENCE);
     let before = cluster.traffic();
-    let described = cold.load(&arn("map")).await.expect("the store answers").expect("it runs").execution.describe();
+    let described =
+        cold.records.load(&arn("map")).await.expect("the store answers").expect("it runs").execution.describe();
     assert_eq!(described.start.input, input.to_string());
     assert!(cluster.traffic()[1] - before[1] < 2_000_000, "a description needs no part of a branch");
     let last = tasks.pop().expect("there are forty");
@@ -108,12 +109,15 @@ async fn forty_iterations_with_different_large_inputs_run_at_once_and_leave_noth
         assert_eq!(parsed(&claimed.input)["text"], input["text"]);
         assert_eq!(succeed(&one, claimed, &parsed(&claimed.input)["n"].to_string()).await, Ok(()));
     }
-    assert_eq!(cold.answer(&last.token, |task| Input::Fail { task, error: None, cause: None }).await, Ok(Ok(())));
-    assert!(matches!(other.redrive(&arn("map"), None).await, Ok(Some(Ok(_)))));
+    assert_eq!(
+        cold.activities.answer(&last.token, |task| Input::Fail { task, error: None, cause: None }).await,
+        Ok(Ok(()))
+    );
+    assert!(matches!(other.steps.redrive(&arn("map"), None).await, Ok(Some(Ok(_)))));
     do_item(&one, &other).await;
     assert_eq!(output(&ended(&one, "map").await), input["items"]);
     assert_eq!(part_count(&one).await, 1, "only the input is left");
-    one.forget(&arn("map")).await.expect("the store answers");
+    one.expiry.forget(&arn("map")).await.expect("the store answers");
     assert_eq!(cluster.key_count(), keys + 1, "only the program is left");
 }
 
@@ -162,8 +166,8 @@ async fn a_map_that_was_stored_in_the_second_version_goes_on_in_the_third() {
 /// Describes an execution at a node that knows nothing of it. `meanwhile` happens after the read of the record, before that of its parts.
 async fn described_slowly(cluster: &Arc<MemoryCluster>, name: &str, meanwhile: impl Future<Output = ()>) -> Record {
     let (cold, arn) = (Herd::new(cluster.clone(), None, PATIENCE), arn(name));
-    cold.shards().await.expect("the store answers");
-    let (before, mut loading) = (cluster.traffic(), pin!(cold.load(&arn)));
+    cold.placement.shards().await.expect("the store answers");
+    let (before, mut loading) = (cluster.traffic(), pin!(cold.records.load(&arn)));
     while cluster.traffic() == before {
         assert!(loading.as_mut().now_or_never().is_none(), "the parts take a second read");
     }
@@ -179,14 +183,14 @@ async fn a_slow_reader_gets_the_input_despite_a_compaction_or_expiry() {
     let end_and_compact = async {
         let claimed = claim(&herd).await;
         assert_eq!(succeed(&herd, &claimed, "0").await, Ok(()));
-        for shard in herd.shards().await.expect("the store answers").iter() {
+        for shard in herd.placement.shards().await.expect("the store answers").iter() {
             let revision = shard.revision().await.expect("the store answers");
             shard.store.compact(revision).await.expect("the store answers");
         }
     };
     let described = described_slowly(&cluster, "long", end_and_compact).await.execution.describe();
     assert_eq!((described.start.input, described.output), (input.to_string(), None));
-    let forget = async { herd.forget(&arn("long")).await.expect("the store answers") };
+    let forget = async { herd.expiry.forget(&arn("long")).await.expect("the store answers") };
     let described = described_slowly(&cluster, "long", forget).await.execution.describe();
     assert_eq!(described.start.input, input.to_string());
     assert_eq!(part_count(&herd).await, 0);
@@ -201,14 +205,14 @@ async fn the_backfill_gives_parts_to_an_ended_execution_which_is_then_redriven()
         let program = sequence(&[map(task(json!({})), 1, json!({"n.$": "$$.Map.Item.Value"}))]);
         start_with(&one, "map", &program, &json!({"items": items})).await;
         do_item(&one, &other).await;
-        one.stop(&arn("map")).await.expect("the store answers");
+        one.steps.apply(&arn("map"), Input::Recall).await.expect("the store answers");
         assert_eq!(part_count(&one).await, 0);
         cluster.set_level(10);
-        for shard in one.shards().await.expect("the store answers").iter() {
-            one.backfill(shard).await.expect("the store answers");
+        for shard in one.placement.shards().await.expect("the store answers").iter() {
+            one.driver.backfill.backfill(shard).await.expect("the store answers");
         }
         assert!(part_count(&one).await > 16);
-        assert!(matches!(other.redrive(&arn("map"), None).await, Ok(Some(Ok(_)))));
+        assert!(matches!(other.steps.redrive(&arn("map"), None).await, Ok(Some(Ok(_)))));
         for _ in 1..20 {
             do_item(&one, &other).await;
         }

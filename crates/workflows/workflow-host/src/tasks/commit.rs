@@ -21,14 +21,14 @@ impl Engine for Executions {
     fn is_pending<'a>(&'a self, id: &'a TransactionId) -> BoxFuture<'a, Option<bool>> {
         Box::pin(async {
             let (run, arn) = id.execution.split_once(' ')?;
-            self.0.as_ref()?.may_call(arn, run).await.ok()
+            self.0.as_ref()?.records.may_call(arn, run).await.ok()
         })
     }
 
     fn started_at_ms<'a>(&'a self, id: &'a TransactionId) -> BoxFuture<'a, Option<u64>> {
         Box::pin(async {
             let (_, arn) = id.execution.split_once(' ')?;
-            let record = self.0.as_ref()?.load(arn).await.ok()??;
+            let record = self.0.as_ref()?.records.load(arn).await.ok()??;
             Some(record.execution.describe().started)
         })
     }

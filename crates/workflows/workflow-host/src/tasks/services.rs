@@ -84,7 +84,7 @@ impl<'t> ServiceTask<'t> {
             return Ok(());
         }
         let ask = || async {
-            self.herd.awaits(self.invocation).await.map_err(|error| match error {
+            self.herd.records.awaits(self.invocation).await.map_err(|error| match error {
                 HerdError::Refused(_) => Error::NotUpgraded, // the record is of a later release
                 HerdError::Unavailable(_) | HerdError::Unknown(_) => Error::NoLeader,
             })
