@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::layout::Id;
 use crate::records::Records;
 use crate::step::{Iteration, Steps};
-use crate::{Error, Invocation, Launch, Record, Tasks};
+use crate::{Error, Invocation, Launch, Record, Started, Tasks};
 
 /// Carries out the calls that concern a child.
 pub(crate) struct Children {
@@ -27,7 +27,7 @@ impl Children {
         redrive_token: Option<String>,
     ) -> Result<Result<Value, CallFailure>, Error> {
         let permit = self.steps.background.acquire().await;
-        let (_, is_new) = self.steps.start_as(child.launch(), Some(&child)).await?;
+        let is_new = matches!(self.steps.start_as(child.launch(), Some(&child)).await?, Started::New(_));
         if !is_new && redrive_token.is_some() {
             let call = child.call;
             let redrive = move |record: &mut Record, step: &mut Step<'_>| {

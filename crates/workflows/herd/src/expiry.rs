@@ -89,6 +89,7 @@ impl Expiry {
         if indexed.agenda.is_some() || usage.is_some_and(|usage| usage.key != indexed.usage) {
             return Ok(());
         }
+        assert!(record.has_ended(), "an execution that runs has an agenda, so it is never removed");
         let mut writes = record.summary_deletes(&indexed);
         writes.extend([delete(layout::record(id)), delete_all(layout::pages(id)), delete(indexed.usage)]);
         writes.extend((!indexed.map_runs.is_empty()).then(|| delete_all(layout::spool(id))));

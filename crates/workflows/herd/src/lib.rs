@@ -145,7 +145,7 @@ pub use record::Record;
 pub use records::Records;
 pub use search::Search;
 pub use spool::Spool;
-pub use step::{Launch, Steps};
+pub use step::{Launch, Started, Steps};
 pub use store::{Changes, Cluster, FIRST_SHARD, SHARD_COUNT_MAX, Store, shard_name};
 pub use summary::Summary;
 pub use timekeeper::Timekeeper;

@@ -251,6 +251,8 @@ impl Record {
 
     /// The writes of a step that led from `before` to this record, which is indexed as `now`.
     pub(crate) fn writes(&mut self, before: Option<&Indexed>, now: &Indexed, events: &[Event]) -> Vec<Op> {
+        let has_no_gap = events.is_sorted_by(|earlier, later| earlier.id + 1 == later.id);
+        assert!(has_no_gap, "a history has no gaps, so a page's key gives the id of each of its events");
         let id = self.id;
         let mut writes = self.own_writes();
         writes.extend(self.spool_writes());

@@ -280,6 +280,7 @@ impl Work {
     ) -> Option<Input> {
         let outcome = match (ending, record.execution.callee_of(task).filter(|_| has_claims)) {
             (Ending::Unsent, _) => {
+                assert!(self.tenure.has_ended(), "a term sends each call that it has claimed, unless it ends first");
                 record.withdraw_claim(task, self.tenure.term);
                 return None;
             }

@@ -45,6 +45,14 @@ pub struct Launch {
     pub is_stopped: bool,
 }
 
+/// What a request to start an execution has found.
+pub enum Started {
+    /// This request has started the execution.
+    New(Record),
+    /// Another request has started an execution with that ARN.
+    Existing(Record),
+}
+
 /// A child of a map run, and the call of its parent that concerns it.
 pub(crate) struct Iteration {
     pub start: Start,
@@ -107,29 +115,30 @@ pub struct Steps {
 }
 
 impl Steps {
-    /// Starts an execution, and runs it up to its first effects. If its ARN exists, returns that execution with `false`.
+    /// Starts an execution, and runs it up to its first effects.
     ///
     /// # Errors
     /// See [`Error`].
-    pub fn start(&self, launch: Launch) -> BoxFuture<'_, Result<(Record, bool), Error>> {
+    pub fn start(&self, launch: Launch) -> BoxFuture<'_, Result<Started, Error>> {
         Box::pin(self.start_as(launch, None))
     }
 
     /// The same, perhaps as the child of a map run.
-    pub(crate) async fn start_as(&self, launch: Launch, child: Option<&Iteration>) -> Result<(Record, bool), Error> {
+    pub(crate) async fn start_as(&self, launch: Launch, child: Option<&Iteration>) -> Result<Started, Error> {
         let Launch { mut start, program, group, note, is_stopped } = launch;
-        let (map_run_arn, is_express, fence) = match child {
-            Some(child) => (Some(child.map_run_arn.clone()), child.is_express, child.call),
-            None => (None, program.is_express, 0),
-        };
-        let (id, (program_id, program_bytes)) = (Id::of(&start.arn), program.stored().clone());
+        let map_run_arn = child.map(|child| child.map_run_arn.clone());
+        let is_express = child.map_or(program.is_express, |child| child.is_express);
+        let fence = child.map_or(0, |child| child.call);
+        let id = Id::of(&start.arn);
+        let (program_id, program_bytes) = program.stored().clone();
         self.shards.opened().await?;
         let parsed = self.programs.parsed(program).await?;
         let version = self.version_for(&start).await?;
         let now = self.time.now();
         start.token_prefix = format!("{id}{:016x}{:016x}", self.cluster.random(), self.cluster.random());
         let mock_bytes = if start.mocks.is_some() { TEST_CASE_BYTES_MAX } else { 0 };
-        let (token_prefix, bytes) = (start.token_prefix.clone(), start.input.len() + mock_bytes);
+        let bytes = start.input.len() + mock_bytes;
+        let token_prefix = start.token_prefix.clone();
         let work = move |step: &mut Step<'_>| {
             let begin = if is_stopped { Execution::start_stopped } else { Execution::start };
             let mut record = Record {
@@ -151,14 +160,17 @@ impl Steps {
         };
         let (mut record, agenda, mut writes) = self.evaluate(parsed, now, version, bytes, work).await?;
         let has_program = written(Span::Key(layout::program(program_id)), Comparison::Greater, Revision(0));
-        let (mut conditions, mut unknown) = (vec![is_at(&layout::record(id), Revision(0)), has_program], None);
+        let mut conditions = vec![is_at(&layout::record(id), Revision(0)), has_program];
+        let mut assumes_stored_program = true;
+        let mut unknown = None;
         for _ in 0..TRIES_MAX {
             match self.create(id, &conditions, &writes).await {
                 Ok(Some((shard, revision))) => {
-                    (record.shard, record.revision) = (shard.index, revision);
+                    record.shard = shard.index;
+                    record.revision = revision;
                     self.board.count_step();
                     self.note_step(shard.index, &record, agenda);
-                    return Ok((record, true));
+                    return Ok(Started::New(record));
                 }
                 Ok(None) => {}
                 Err(error @ Error::Unknown(_)) if unknown.is_none() => unknown = Some(error),
@@ -166,9 +178,11 @@ impl Steps {
             }
             if let Some(found) = self.records.load_by_id(id).await.map_err(|error| unknown.clone().unwrap_or(error))? {
                 let is_this = found.execution.describe_briefly().start.token_prefix == token_prefix;
-                return Ok((found, is_this));
+                return Ok(if is_this { Started::New(found) } else { Started::Existing(found) });
             }
-            if conditions.len() > 1 {
+            if assumes_stored_program {
+                // The shard may lack the program, so the next try writes it.
+                assumes_stored_program = false;
                 conditions.pop();
                 writes.push(put(layout::program(program_id), program_bytes.clone()));
             }
@@ -259,7 +273,8 @@ impl Steps {
             let parsed = self.programs.parsed_for(&record).await?;
             let version = record.version.max(Record::version_at(self.cluster.level()));
             let now = self.time.time_of(&record);
-            let (change, bytes) = (Arc::clone(&change), record.stored_bytes + record.part_bytes());
+            let bytes = record.stored_bytes + record.part_bytes();
+            let change = Arc::clone(&change);
             let work = move |step: &mut Step<'_>| {
                 let before = record.indexed();
                 record.upgrade_claims(step);
@@ -267,6 +282,8 @@ impl Steps {
                 if outcome.is_err() {
                     return (record, outcome, before.agenda, Vec::new());
                 }
+                assert!(step.now >= record.stepped, "the time of an execution never goes back");
+                assert!(step.version >= record.version, "a step never stores a record in an earlier version");
                 record.stepped = step.now;
                 record.version = step.version;
                 record.drop_ended_claims();

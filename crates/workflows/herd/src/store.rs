@@ -211,6 +211,8 @@ impl Shards {
     /// Takes the shards of the first use, or a list that begins with the known ones.
     pub fn set(&self, list: Vec<Shard>) {
         let count = list.len();
+        assert!(count >= self.known().len(), "shards are only added");
+        assert!(list.iter().map(|shard| shard.index).eq(0..count), "a shard's index is its place in the list");
         if self.known().is_empty() {
             self.first_count.store(count, Ordering::Relaxed);
         }

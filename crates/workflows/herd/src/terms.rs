@@ -63,7 +63,9 @@ impl Tenure {
 
     /// Step 1, until `calls` is done.
     pub async fn linger(&self, calls: impl Future<Output = ()>) {
-        let (key, mut has_written) = (layout::term(self.term.0), false);
+        assert!(self.has_ended(), "only a term that has ended writes its key");
+        let key = layout::term(self.term.0);
+        let mut has_written = false;
         let renew = async {
             loop {
                 sleep(RENEWAL_INTERVAL).await;

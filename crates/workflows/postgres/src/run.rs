@@ -127,7 +127,9 @@ impl<'r> Running<'r> {
             return Err("the engine does not confirm that it waits for this transaction".to_owned());
         }
         let claimed = self.claimed.take().ok_or("the decisions do not answer")?;
-        let is_finished = self.finished_count.load(Ordering::Relaxed) == self.count();
+        let finished_count = self.finished_count.load(Ordering::Relaxed);
+        assert!(finished_count <= self.count(), "each branch confirms its end once");
+        let is_finished = finished_count == self.count();
         Ok(Ended { run: self.run.name, claimed, roster, is_finished })
     }
 
@@ -193,6 +195,8 @@ impl<'r> Running<'r> {
 
     async fn work_in_database(&mut self, branch: &DatabaseBranch, room_bytes: &mut usize) -> Result<Value, Reason> {
         let DatabaseBranch { database: name, isolation_level, statements } = branch;
+        let is_in_order = self.keys.is_none() && self.databases.last().is_none_or(|last| last <= name);
+        assert!(is_in_order, "branches take their locks in one order, so no two transactions wait for each other");
         let unknown = || {
             (Failure::Invalid, format!("the node's configuration has no database {name:.100} in [workflows.databases]"))
         };
@@ -246,6 +250,10 @@ impl Branches for Running<'_> {
     }
 
     async fn decide(&self, proposed: protocol::Outcome) -> Option<protocol::Outcome> {
+        if proposed == protocol::Outcome::Commit {
+            assert!(self.reason.get().is_none(), "a run proposes to commit only if no branch has failed");
+            assert!(self.is_pending, "a run commits only together with its transaction's claim");
+        }
         let (proposal, result) = self.proposal(proposed);
         let recorded =
             Recorded { id: self.id.clone(), run: self.run.name.clone(), databases: self.databases.clone(), result };

@@ -19,6 +19,7 @@ impl<'d> Session<'d> {
 
     /// Votes. All statements must have succeeded.
     pub async fn prepare(&mut self, gid: &str) -> Result<(), Reason> {
+        assert!(!self.may_be_prepared, "a branch votes once");
         self.may_be_prepared = true;
         // Only the role that prepares a branch may end it. Deferred checks still run with the role that the statements chose.
         let statements = ["SET CONSTRAINTS ALL IMMEDIATE", "RESET ROLE", &format!("PREPARE TRANSACTION '{gid}'")];

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use quorate_herd::{Error, Launch, Program, Record};
+use quorate_herd::{Error, Launch, Program, Record, Started};
 use quorate_states_language::execution::{Start, Status};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -152,8 +152,11 @@ impl Api {
             note: (note.origin.is_some() || note.trace_header.is_some()).then(|| encode(&note)),
             is_stopped: order.is_cancelled,
         };
-        let (record, is_new) = self.herd.steps.start(launch).await?;
-        let Some(input) = input_if_named.filter(|_| !is_new) else { return Ok(record) };
+        let record = match self.herd.steps.start(launch).await? {
+            Started::New(record) => return Ok(record),
+            Started::Existing(record) => record,
+        };
+        let Some(input) = input_if_named else { return Ok(record) };
         let existing = record.execution.describe();
         let is_own = note.origin.is_some() && Note::of(&record).origin == note.origin;
         let is_same_case = existing.start.mocks.as_ref().map(|mocks| mocks.name.as_str()) == case;

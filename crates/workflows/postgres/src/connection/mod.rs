@@ -206,6 +206,7 @@ impl Connection {
             return Err(Fault::new(Failure::Unavailable, "the connection is lost"));
         }
         self.state = meanwhile;
+        assert!(!self.is_usable(), "no pool may take a connection whose request is dropped before its answer");
         self.socket().send(request).await?;
         let mut answer = Answer::default();
         let mut error = None;
