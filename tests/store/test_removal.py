@@ -175,18 +175,32 @@ def test_a_drain_leaves_a_majority_while_two_of_five_voters_have_lost_their_fold
 
 
 def test_the_status_says_that_nothing_is_decided_while_one_node_is_down_and_another_has_lost_its_folder(cluster):
+    """The leader of the `_system` log loses its folder. No other is elected without a majority, so nobody tells that node of the chains."""
     first, second, last = settled(cluster)
     last.kill()
-    until("it has left", lambda: members(first) == [1, 2])
-    second.kill()
-    shutil.rmtree(second.data)
-    second.start()
-    until("it has heard of the chains", lambda: second.do("GET /v1/chains").json()["revision"], despite=(OSError, RefusedError))
-    until("the status says so", lambda: "Node 2 has lost its data" in first.attempt("status").stdout)
-    status = first.do("GET /v1/status?max_age=0").json()
-    assert (status["system_answered"], status["system_lost"], status["chains"][0]["condition"]) == ([1], [2], "waiting")
+    until("it has left", lambda: sorted(members(first)) == sorted(members(second)) == [1, 2])
+    wiped, intact = (first, second) if first.do("GET /v1/chains").json()["chains"][0]["swami"] == 1 else (second, first)
+    wiped.kill()
+    shutil.rmtree(wiped.data)
+    wiped.start()
+    until("the status says so", lambda: f"Node {wiped.number} has lost its data" in intact.attempt("status").stdout)
+    status = intact.do("GET /v1/status?max_age=0").json()
+    assert (status["system_answered"], status["system_lost"], status["chains"][0]["condition"]) == ([intact.number], [wiped.number], "waiting")
     last.start()
-    until("all is well", lambda: "can lose any one node" in first.attempt("status").stdout, 30)
+    until("all is well", lambda: "can lose any one node" in intact.attempt("status").stdout, 30)
+
+
+def test_a_node_that_has_lost_its_vote_counts_for_no_majority_although_it_has_heard_of_the_chains(binary, folder):
+    first, _, third, wiped, last = settled(Cluster(binary, folder, 5))
+    last.kill()  # the node needs its answer to vote again
+    wiped.kill()
+    shutil.rmtree(wiped.data)
+    wiped.start()
+    until("it has heard of the chains", lambda: wiped.do("GET /v1/chains").json()["revision"], despite=(RefusedError,))
+    third.kill()
+    until("the status says so", lambda: "Node 4 has lost its data" in first.attempt("status").stdout)
+    status = first.do("GET /v1/status?max_age=0").json()
+    assert (status["system_answered"], status["system_lost"]) == ([1, 2], [4])
 
 
 def test_a_removed_node_misleads_nobody_about_the_others(binary, folder):

@@ -25,6 +25,12 @@ pub enum Hindrance {
         numbers(.0)
     )]
     Unfounded(Vec<NodeId>),
+    /// It knows of no decision, because its folder was lost and no leader has told it of any.
+    #[error(
+        "this node is catching up, and has not heard from a majority yet. Its folder holds nothing of what it decided, so it has no vote \
+         until all other members have answered it: start those that are down. If this is a new cluster, its log says how to found one"
+    )]
+    LostVote,
     /// An operator has removed it.
     #[error("this node was removed from its cluster, and only passes requests on: stop it")]
     Removed,
@@ -58,7 +64,7 @@ impl Hindrance {
         match self {
             Self::Joining | Self::Outside | Self::Spare => false,
             Self::Unfit(unfit) => unfit.is_fault() && !unfit.is_over,
-            Self::Unagreed(_) | Self::Unfounded(_) | Self::Removed | Self::SlowDisk(_) => true,
+            Self::Unagreed(_) | Self::Unfounded(_) | Self::LostVote | Self::Removed | Self::SlowDisk(_) => true,
         }
     }
 
@@ -81,6 +87,8 @@ impl Cluster {
             self.state.picture.by_node().remove(&me).filter(|it| is_hindered && it.trouble != Trouble::SlowDisk);
         if self.awaits_founders {
             Some(Hindrance::Unagreed(self.founders.clone()))
+        } else if self.state.revision == 0 && self.has_lost_vote {
+            Some(Hindrance::LostVote)
         } else if self.state.revision == 0 {
             Some(Hindrance::Unfounded(self.founders.clone()))
         } else if self.state.was_removed(me) {
@@ -103,6 +111,24 @@ fn numbers(nodes: &[NodeId]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_that_has_lost_its_folder_does_not_take_its_cluster_for_a_new_one() {
+        let nodes = vec![NodeId(1), NodeId(2), NodeId(3)];
+        let mut cluster = Cluster {
+            state: Default::default(),
+            system: nodes.clone(),
+            has_lost_vote: true,
+            swami: None,
+            own: None,
+            is_spare: false,
+            founders: nodes.clone(),
+            awaits_founders: false,
+        };
+        assert_eq!(cluster.hindrance(NodeId(2)), Some(Hindrance::LostVote));
+        cluster.has_lost_vote = false;
+        assert_eq!(cluster.hindrance(NodeId(2)), Some(Hindrance::Unfounded(nodes)));
+    }
 
     #[test]
     fn only_a_node_outside_the_write_path_blames_its_disk() {
