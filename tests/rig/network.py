@@ -33,9 +33,14 @@ def ip(*words: str) -> None:
     run("ip", *words)
 
 
+def towards(senders: Iterable[int], receivers: Iterable[int]) -> list[Link]:
+    """The direction from each sender to each receiver."""
+    return [(sender, receiver) for sender, receiver in itertools.product(senders, receivers) if sender != receiver]
+
+
 def between(some: Iterable[int], others: Iterable[int]) -> list[Link]:
     """Both directions between each of some nodes and each of the others."""
-    return [link for one, other in itertools.product(some, others) if one != other for link in ((one, other), (other, one))]
+    return [link for one, other in towards(some, others) for link in ((one, other), (other, one))]
 
 
 @contextlib.contextmanager

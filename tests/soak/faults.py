@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import random
 import shutil
@@ -11,7 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from rig import Node, until
 from rig.disks import can_be_slow
 from rig.links import delayed
-from rig.network import Link, between, flapping
+from rig.network import Link, between, flapping, towards
 
 from .stage import Stage
 from .store import write_ballast
@@ -33,9 +34,10 @@ class Faults:
         """Every kind once in a random order, again and again; or only the kinds with these names."""
         kinds = [self.kill, self.kill_zone, self.pause, self.cut, self.cut_link, self.delay, self.full_disk, self.lost_disk]
         kinds += [self.clock_jump, self.upgrade, self.backup, self.replace, *[self.slow_disk] * can_be_slow()]
+        kinds += [self.kill_by_role, self.kill_two, self.split, self.drain_and_replace]
         # The previous release does not get over these.
         gray = [self.rejecting_link, self.flapping_link, self.lossy_node, self.large_packets_lost, self.thin_link, self.reaches_only_one]
-        gray += [self.slow_syncs, self.hanging_disk, self.failing_disk]
+        gray += [self.slow_syncs, self.hanging_disk, self.failing_disk, self.deaf_node, self.mute_node]
         chosen = [getattr(self, name) for name in names] if names else kinds + gray
         while True:
             for kind in self.chance.sample(chosen, len(chosen)):
@@ -86,6 +88,29 @@ class Faults:
     def kill(self) -> str:
         return self.kill_all([self.mortal()])
 
+    def kill_by_role(self) -> str:
+        """Each role is as likely as any other, however many nodes have it."""
+        mortals = {node.number: node for node in self.stage.nodes[1:]}
+        holders = collections.defaultdict(list)
+        for chain in self.stage.get("chains")["chains"]:
+            members = [member["node"] for member in chain["members"]]
+            roles = {"a head": members[:1], "a middle member": members[1:-1], "a tail": members[-1:], "the swami": [chain["swami"]]}
+            for role, numbers in roles.items():
+                holders[role] += [mortals[number] for number in numbers if number in mortals]
+        role = self.chance.choice([role for role, nodes in holders.items() if nodes])
+        return f"{self.kill_all([self.chance.choice(holders[role])])}, {role}"
+
+    def kill_two(self) -> str:
+        """The second node dies while the cluster still deals with the death of the first."""
+        nodes = self.chance.sample(self.stage.nodes[1:], 2)
+        self.blame(*nodes)
+        for node in nodes:
+            node.kill()
+            self.hold(0, 2)
+        for node in reversed(nodes):
+            node.start()
+        return named(*nodes)
+
     def kill_zone(self) -> str:
         zone = self.chance.choice([1, 2])  # the elder is in the first
         return self.kill_all([node for node in self.stage.nodes if self.stage.place(node) % 3 == zone])
@@ -120,6 +145,23 @@ class Faults:
         self.hold(2, 25)
         self.stage.network.heal_link(*places)
         return f"from node {nodes[0].number} to node {nodes[1].number}"
+
+    def deaf_node(self) -> str:
+        node = self.victim(self.any_node())
+        self.endure(self.stage.network.losing(towards(map(self.stage.place, self.stage.nodes), [self.stage.place(node)])))
+        return named(node)
+
+    def mute_node(self) -> str:
+        node = self.victim(self.any_node())
+        self.endure(self.stage.network.losing(towards([self.stage.place(node)], map(self.stage.place, self.stage.nodes))))
+        return named(node)
+
+    def split(self) -> str:
+        """Two nodes reach each other, and none of the other three."""
+        one, other, *rest = self.chance.sample(self.stage.nodes, len(self.stage.nodes))
+        self.blame(one, other)
+        self.endure(self.stage.network.losing(self.links([one, other], rest)))
+        return f"{named(one, other)} from the others"
 
     def rejecting_link(self) -> str:
         one, other = self.chance.sample(self.stage.nodes, 2)
@@ -230,6 +272,12 @@ class Faults:
         return saved.splitlines()[0].partition(": ")[2]
 
     def replace(self) -> str:
+        return self.replace_by(["remove"])
+
+    def drain_and_replace(self) -> str:
+        return self.replace_by(["drain", "--wait"], ["remove"])
+
+    def replace_by(self, *commands: list[str]) -> str:
         """A new node joins, and then the other node of a zone that has two leaves. So each zone keeps a node."""
         stage = self.stage
         [new] = [node for node in stage.cluster if node not in stage.nodes]
@@ -239,7 +287,8 @@ class Faults:
         stage.join(new)
         stage.nodes = [*stage.nodes, new]
         stage.whole()
-        stage.order("node", "remove", old.number)
+        for command in commands:
+            stage.order("node", *command, old.number)
 
         def has_left() -> bool:
             known = stage.get("chains")

@@ -20,7 +20,7 @@ from .record import SAMPLE_INTERVAL_S, Record
 from .stage import FAKETIME, ZONES, Stage
 from .store import Locks, Registers, Registry, Sentinels
 
-#: The last commit with an earlier feature level.
+#: The previous release. A cluster refuses nodes of earlier builds.
 PREVIOUS = "dbda395"
 #: In a shorter run, histories that are kept for five minutes still grow in the second quarter.
 GROWTH_JUDGED_FROM_HOURS = 0.5

@@ -46,18 +46,6 @@ enum Chore {
 
 #[derive(Subcommand)]
 enum Lab {
-    /// Five nodes in network namespaces of their own, under load, and every fault. Root; on loopback otherwise, with less.
-    Cluster {
-        /// For how long, in minutes.
-        #[arg(long, default_value_t = 10.0)]
-        minutes: f64,
-        /// Where chance begins.
-        #[arg(long, default_value_t = 1)]
-        seed: u64,
-        /// Print the report as JSON.
-        #[arg(long)]
-        json: bool,
-    },
     /// All products together for hours, with TLS and users, under one fault after the other. Needs root, PostgreSQL and faketime.
     Soak {
         /// For how long.
@@ -66,7 +54,7 @@ enum Lab {
         /// Where chance begins.
         #[arg(long, default_value_t = 1)]
         seed: u64,
-        /// The program from which the nodes are upgraded; by default that of an earlier commit, which is built once.
+        /// The program from which the nodes are upgraded; by default the previous release, which is built once.
         #[arg(long, value_name = "PATH")]
         previous: Option<PathBuf>,
     },
@@ -85,7 +73,6 @@ fn main() -> anyhow::Result<()> {
         Chore::Tidy => tidy::tidy(root),
         Chore::Reference => reference(root),
         Chore::Gate => gate(root),
-        Chore::Lab { lab: Lab::Cluster { minutes, seed, json } } => cluster(root, minutes, seed, json),
         Chore::Lab { lab: Lab::Soak { hours, seed, previous } } => soak(root, hours, seed, previous.as_deref()),
         Chore::Lab { lab: Lab::Jlb { flags } } => jlb(root, &flags),
         Chore::Bpf { check: true } => bpf::check(root),
@@ -95,14 +82,6 @@ fn main() -> anyhow::Result<()> {
 }
 
 /// Builds what it takes and becomes it, so that Ctrl-C meets the lab itself, which cleans up.
-fn cluster(root: &Path, minutes: f64, seed: u64, json: bool) -> anyhow::Result<()> {
-    cargo(root, "build", &["build", "--release", "-q", "-p", "quorate", "-p", "quorate-chaos"])?;
-    let mut lab = Command::new(env!("CARGO"));
-    lab.args(["run", "--release", "-q", "-p", "quorate-chaos", "--", "lab"]);
-    lab.args(["--minutes", &minutes.to_string(), "--seed", &seed.to_string()]).args(json.then_some("--json"));
-    Err(lab.current_dir(root).exec()).context("cannot run cargo")
-}
-
 fn soak(root: &Path, hours: f64, seed: u64, previous: Option<&Path>) -> anyhow::Result<()> {
     cargo(root, "build", &["build", "--release", "--workspace", "--bins"])?;
     let mut lab = outside_cargo(&root.join("tests/run").to_string_lossy());

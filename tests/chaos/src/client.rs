@@ -43,7 +43,7 @@ impl Client {
         let links: Vec<_> = run.endpoints.iter().map(|endpoint| Link::new(endpoint)).collect();
         let chance = ChaCha8Rng::seed_from_u64(run.seed.wrapping_mul(1_000_003) + u64::from(number) + 1);
         let seen = vec![Seen::default(); run.groups as usize];
-        let at = number as usize % run.here().count().max(1);
+        let at = number as usize % links.len();
         Self { run, number, links, at, patience, chance, seen }
     }
 
@@ -67,7 +67,6 @@ impl Client {
             6..=8 => Ask::Cas(key, self.seen[group as usize][key.slot as usize]),
             _ => Ask::Swap(group),
         };
-        self.at = self.run.here_from(self.at);
         let number = self.run.number();
         let invoked = self.run.now();
         let outcome = self.ask(ask, number).await;
@@ -75,7 +74,7 @@ impl Client {
         let told = match outcome {
             Ok(told) => told,
             Err(error) => {
-                self.at += 1;
+                self.at = (self.at + 1) % self.links.len();
                 sleep(AFTER_REFUSAL).await;
                 match error.is_surely_without_effect() {
                     true => Told::Refused(error.kind()),
@@ -180,7 +179,7 @@ pub async fn revision(endpoint: &str) -> anyhow::Result<i64> {
 /// # Errors
 /// When no node answers.
 pub async fn finals(run: &Run) -> anyhow::Result<Vec<Final>> {
-    let asked = run.here().map(async |endpoint| (endpoint, everything(&Link::new(endpoint)).await));
+    let asked = run.endpoints.iter().map(async |endpoint| (endpoint, everything(&Link::new(endpoint)).await));
     let mut finals = Vec::new();
     for (endpoint, answer) in join_all(asked).await {
         match answer {

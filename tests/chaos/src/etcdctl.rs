@@ -18,12 +18,6 @@ const PAUSE: Duration = Duration::from_millis(400);
 /// How long after its own timeout a process may take to report that it gave up.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// Whether `etcdctl` is installed.
-pub async fn is_here() -> bool {
-    let asked = Command::new("etcdctl").arg("version").stdout(Stdio::null()).stderr(Stdio::null()).status();
-    asked.await.is_ok_and(|status| status.success())
-}
-
 /// Sends requests until the run stops.
 pub async fn ask_on(run: Arc<Run>, number: u32, patience: Duration) {
     let mut chance = ChaCha8Rng::seed_from_u64(run.seed.wrapping_mul(1_000_003) + u64::from(number) + 1);
@@ -48,9 +42,8 @@ pub async fn ask_on(run: Arc<Run>, number: u32, patience: Duration) {
 }
 
 async fn call(run: &Run, ask: Ask, value: Value, patience: Duration) -> anyhow::Result<Told> {
-    let endpoints: Vec<&str> = run.here().map(String::as_str).collect();
     let mut command = Command::new("etcdctl");
-    command.env("ETCDCTL_API", "3").arg("--endpoints").arg(endpoints.join(","));
+    command.env("ETCDCTL_API", "3").arg("--endpoints").arg(run.endpoints.join(","));
     command.arg("--command-timeout").arg(format!("{}ms", patience.as_millis())).args(["--write-out", "fields"]);
     match ask {
         Ask::Put(key) => command.arg("put").arg(key.name()).arg(value.to_string()),

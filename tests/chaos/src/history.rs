@@ -186,8 +186,6 @@ pub struct Run {
     pub seed: u64,
     /// How many groups of keys there are.
     pub groups: u32,
-    /// Which endpoints currently have a node; nodes come and go.
-    here: Vec<AtomicBool>,
     began: Instant,
     numbers: AtomicU64,
     stopped: AtomicBool,
@@ -196,41 +194,19 @@ pub struct Run {
 }
 
 impl Run {
-    /// Starts a run now, with nodes at the first `here_count` of `endpoints`.
-    pub fn new(endpoints: &[String], here_count: usize, seed: u64, groups: u32) -> Self {
-        let history = History { watchers: vec![Vec::new(); here_count + 1], ..Default::default() };
+    /// Starts a run now. Each node gets a watcher, and one more watcher moves among them.
+    pub fn new(endpoints: &[String], seed: u64, groups: u32) -> Self {
+        let history = History { watchers: vec![Vec::new(); endpoints.len() + 1], ..Default::default() };
         Self {
             endpoints: endpoints.to_vec(),
             seed,
             groups,
-            here: (0..endpoints.len()).map(|at| AtomicBool::new(at < here_count)).collect(),
             began: Instant::now(),
             numbers: AtomicU64::new(1),
             stopped: AtomicBool::new(false),
             last_revision: AtomicI64::new(i64::MAX),
             history: Mutex::new(history),
         }
-    }
-
-    /// Records whether a node is at endpoint `at`.
-    pub fn set_here(&self, at: usize, here: bool) {
-        self.here[at].store(here, Ordering::Release);
-    }
-
-    /// Whether a node is at endpoint `at`.
-    pub fn is_here(&self, at: usize) -> bool {
-        self.here[at].load(Ordering::Acquire)
-    }
-
-    /// The first endpoint from `at` on that has a node, wrapping around; `at` if there is none.
-    pub fn here_from(&self, at: usize) -> usize {
-        let count = self.endpoints.len();
-        (at..at + count).map(|at| at % count).find(|&at| self.is_here(at)).unwrap_or(at % count)
-    }
-
-    /// The endpoints that have a node.
-    pub fn here(&self) -> impl Iterator<Item = &String> {
-        self.endpoints.iter().enumerate().filter(|(at, _)| self.is_here(*at)).map(|(_, endpoint)| endpoint)
     }
 
     /// Nanoseconds since the run began, on the monotonic clock.

@@ -58,7 +58,7 @@ pub struct KillArgs {
 /// When the cluster does not answer, or the history is not that of a correct store.
 pub async fn run(args: KillArgs) -> anyhow::Result<()> {
     println!("seed {}", args.load.seed);
-    let load = Load::start(&args.endpoints, args.endpoints.len(), &args.load).await?;
+    let load = Load::start(&args.endpoints, &args.load).await?;
     let faults = inject(load.run(), &args);
     let kills = timeout(ROUND_WITHIN * (args.kills + 1), faults).await.context("the run took too long")??;
     let ended = load.end().await?;

@@ -19,6 +19,9 @@ pub struct LoadArgs {
     /// Clients that read and write.
     #[arg(long, default_value_t = 12)]
     pub clients: u32,
+    /// Further clients, which run `etcdctl` for each request.
+    #[arg(long, default_value_t = 0)]
+    pub etcdctl_clients: u32,
     /// Requests a second of each client.
     #[arg(long, default_value_t = 40.0)]
     pub rate: f64,
@@ -62,28 +65,23 @@ pub struct Ended {
 }
 
 impl Load {
-    /// Starts the load against the first `here_count` of `endpoints`. Nodes may start at the other endpoints later.
+    /// Starts the load against `endpoints`.
     ///
     /// # Errors
     /// When the first node does not answer.
-    pub async fn start(endpoints: &[String], here_count: usize, args: &LoadArgs) -> anyhow::Result<Self> {
-        let run = Arc::new(Run::new(endpoints, here_count, args.seed, args.groups));
+    pub async fn start(endpoints: &[String], args: &LoadArgs) -> anyhow::Result<Self> {
+        let run = Arc::new(Run::new(endpoints, args.seed, args.groups));
         let base =
             client::revision(&endpoints[0]).await.context("the cluster does not answer before the first fault")?;
         let watchers =
-            (0..=here_count).map(|number| tokio::spawn(watcher::watch(run.clone(), number, base + 1))).collect();
-        let clients = (0..args.clients)
+            (0..=endpoints.len()).map(|number| tokio::spawn(watcher::watch(run.clone(), number, base + 1))).collect();
+        let mut clients: Vec<_> = (0..args.clients)
             .map(|number| tokio::spawn(client::Client::new(run.clone(), number, args.patience()).run(args.rate)))
             .collect();
+        for number in args.clients..args.clients + args.etcdctl_clients {
+            clients.push(tokio::spawn(etcdctl::ask_on(run.clone(), number, args.patience())));
+        }
         Ok(Self { run, args: args.clone(), base, clients, watchers })
-    }
-
-    /// Adds `count` clients that use `etcdctl`.
-    pub fn with_etcdctl(&mut self, count: u32) {
-        let numbers = self.args.clients..self.args.clients + count;
-        self.clients.extend(
-            numbers.map(|number| tokio::spawn(etcdctl::ask_on(self.run.clone(), number, self.args.patience()))),
-        );
     }
 
     /// The state that clients and watchers share.
@@ -127,14 +125,6 @@ impl Ended {
         }
         let (passed, failed): (Vec<_>, Vec<_>) = self.verdict.checks().partition(|(_, passed)| *passed);
         println!("{name}: {} passed, {} failed", passed.len(), failed.len());
-        self.result()
-    }
-
-    /// The verdict as a `Result`.
-    ///
-    /// # Errors
-    /// When the history was refused.
-    pub fn result(&self) -> anyhow::Result<()> {
         if !self.verdict.is_good() {
             bail!("the history is not that of a correct store");
         }
@@ -142,10 +132,7 @@ impl Ended {
     }
 
     /// Saves the history if `--history` was given or the judge refused it, and returns the path.
-    ///
-    /// # Errors
-    /// When it cannot be written.
-    pub fn keep(&self) -> anyhow::Result<Option<PathBuf>> {
+    fn keep(&self) -> anyhow::Result<Option<PathBuf>> {
         let refused = || (!self.verdict.is_good()).then(|| "chaos-history.jsonl".into());
         let Some(path) = self.args.history.clone().or_else(refused) else { return Ok(None) };
         let file = File::create(&path).with_context(|| format!("cannot write {}", path.display()))?;

@@ -3,7 +3,6 @@
 //! | file      | what                                                                                |
 //! |-----------|-------------------------------------------------------------------------------------|
 //! | `kill`    | kills a random node, starts it again, waits until it serves; many times               |
-//! | `lab`     | a whole cluster with networks and disks of its own, and every fault                     |
 //! | `load`    | starts clients and watchers, and ends them                                              |
 //! | `client`  | sends one request at a time, and records its times and its answer                       |
 //! | `etcdctl` | the same, by etcd's own client                                                          |
@@ -20,7 +19,6 @@ mod etcdctl;
 mod history;
 mod judge;
 mod kill;
-mod lab;
 mod load;
 mod promise;
 mod watcher;
@@ -41,8 +39,6 @@ struct Cli {
 enum Command {
     /// Kill and restart nodes of Quorate or etcd with the given commands.
     Kill(kill::KillArgs),
-    /// Start a Quorate cluster in network namespaces, and inject every kind of fault.
-    Lab(lab::LabArgs),
     /// Judge histories that other programs recorded.
     Judge(promise::JudgeArgs),
 }
@@ -54,7 +50,6 @@ fn main() -> ExitCode {
         runtime.block_on(async {
             match cli.command {
                 Command::Kill(args) => kill::run(args).await,
-                Command::Lab(args) => lab::run(args).await,
                 Command::Judge(args) => promise::run(&args),
             }
         })

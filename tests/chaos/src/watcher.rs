@@ -1,5 +1,5 @@
 //! A watcher receives every change from a revision on. When its stream breaks, it resumes where it was. The last watcher moves to the next
-//! node each time; the others stay with their node while it is in the cluster.
+//! node each time; the others stay with their node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,6 @@ pub async fn watch(run: Arc<Run>, number: usize, mut next: i64) {
     let mut at = if hops { 0 } else { number };
     let mut over_since = None;
     loop {
-        at = run.here_from(at);
         // A broken stream is reopened. Why it broke does not matter, as long as no event is missing at the end.
         if let Err(Ended::Malformed(why)) = listen(&run, number, at, &mut next, &mut over_since).await {
             return run.write().malformed.push(format!("watcher {number}: {why}"));
@@ -38,7 +37,7 @@ pub async fn watch(run: Arc<Run>, number: usize, mut next: i64) {
             return;
         }
         if hops {
-            at += 1;
+            at = (at + 1) % run.endpoints.len();
         }
         sleep(PAUSE).await;
     }
