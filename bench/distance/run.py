@@ -42,7 +42,7 @@ import traceback
 from collections.abc import Awaitable, Callable
 
 HERE = pathlib.Path(__file__).resolve().parent
-sys.path[1:1] = [str(HERE.parent), str(HERE.parent / "pause")]
+sys.path.insert(1, str(HERE.parent))
 from common import create_keyspace, etcd_leader, get, is_whole, new_cluster, percentile, say, settle, short, table
 from rig import Network, RefusedError, workspace
 from rig.disks import Syncs

@@ -10,7 +10,7 @@ that what else the machine does falls on both. Both write to disk before they an
 median of the rounds, with the least and the greatest. Server CPU is user and system time of all nodes together.
 
 The load generator shares the cores with the nodes, so operations a second compare systems on this machine only; CPU for an
-operation is the figure that carries over. Whether reads scale with the nodes is shown by `bench/reads/run.py`.
+operation is the figure that carries over. Whether reads scale with the nodes is shown by `bench/store/run.py reads`.
 """
 
 import argparse

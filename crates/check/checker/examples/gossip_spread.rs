@@ -1,6 +1,6 @@
 //! Measures how news spread through crowds of members, and writes `results.md` and `spread.svg` into a folder.
 //!
-//! `cargo run --release -p quorate-checker --example gossip_spread -- bench/gossip [largest crowd]`
+//! `bench/store/run.py gossip` runs it, with the arguments `FOLDER [LARGEST_CROWD]`.
 
 #[path = "../tests/support/gossip_crowd.rs"]
 #[allow(dead_code, reason = "the tests do more with a crowd")]
@@ -9,7 +9,6 @@ mod gossip_crowd;
 use std::error::Error;
 use std::fmt::Write as _;
 use std::path::Path;
-use std::process::Command;
 use std::{env, fs};
 
 use gossip_crowd::{CrowdShape, Spread, spread};
@@ -61,13 +60,8 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 fn table(rows: &[Row]) -> Result<String, Box<dyn Error>> {
-    let commit = Command::new("git").args(["rev-parse", "--short", "HEAD"]).output()?.stdout;
-    let mut text =
-        format!("# How fast gossip spreads a change\n\nMeasured at commit {}.\n\n", String::from_utf8(commit)?.trim());
-    text.push_str(
-        "Command: `cargo run --release -p quorate-checker --example gossip_spread -- bench/gossip`. Virtual time and seeded \
-         chance, so every machine gets the same figures.\n\n\
-         Members as they ship all know each other; one changes what it says of itself, and the others hear of it by rumours \
+    let mut text = String::from(
+        "Members as they ship all know each other; one changes what it says of itself, and the others hear of it by rumours \
          along with probes, one probe a member and round (1 s). Each figure is the median over the seeds (least to greatest). \
          Bytes are whole datagrams, sealed, sent by one member on average until all knew; *without news* is what the same \
          members sent in the same time before, when losses had not made as many suspicions yet.\n\n\
@@ -92,7 +86,6 @@ fn table(rows: &[Row]) -> Result<String, Box<dyn Error>> {
             row.figure(|run| run.traffic.bytes as f64 / row.members() / run.all).0,
         )?;
     }
-    text.push_str("\n![Rounds until all know, against the number of members](spread.svg)\n");
     Ok(text)
 }
 
