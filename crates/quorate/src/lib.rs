@@ -4,10 +4,8 @@
 //!
 //! ```text
 //! program
-//! bench
 //! cli
 //! ```
 
-pub mod bench;
 pub mod cli;
 pub mod program;

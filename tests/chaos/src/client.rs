@@ -7,7 +7,7 @@ use anyhow::{Context, bail};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
-use quorate::bench::connection::{CallError, Link};
+use quorate_bench::connection::{CallError, Link};
 use quorate_etcd_messages::etcdserverpb as pb;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;

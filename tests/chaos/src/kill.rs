@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use quorate::bench::connection::Link;
+use quorate_bench::connection::Link;
 use quorate_etcd_messages::etcdserverpb as pb;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;

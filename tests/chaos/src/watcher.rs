@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pb::watch_request::RequestUnion;
-use quorate::bench::connection::{CallError, Connection};
+use quorate_bench::connection::{CallError, Connection};
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_etcd_messages::mvccpb::event::EventType;
 use tokio::time::{Instant, sleep, timeout};

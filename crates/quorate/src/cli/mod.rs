@@ -1,5 +1,5 @@
-//! The commands, in the groups of `quorate --help`. A command has its flags and what it prints; daemons are in other crates.
-//! Only `dev`, `latency` and `snapshot load` do their work here.
+//! The commands, in the groups of `quorate --help`. A command has its flags and what it prints; daemons are in other crates,
+//! as are `dev` and `bench`. Only `latency` and `snapshot load` do their work here.
 //!
 //! Every command fails when no node answers, when the cluster refuses it, or when its output is closed. Its docs name only other errors.
 
@@ -8,7 +8,6 @@ pub(crate) mod operate;
 pub(crate) mod prove;
 pub(crate) mod proxy;
 pub(crate) mod run;
-pub(crate) mod shared;
 pub(crate) mod store;
 pub(crate) mod users;
 pub(crate) mod workflows;

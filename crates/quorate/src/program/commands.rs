@@ -4,9 +4,10 @@ use std::ffi::OsString;
 use std::io::Write as _;
 
 use clap::{Args, Subcommand};
+use quorate_command_line::log::{LogArgs, RequestLogArgs};
+use quorate_command_line::{Output, Remote, block_on, guarded};
 
 use super::{man, program};
-use crate::bench;
 use crate::cli::jlb;
 use crate::cli::jlb::machine::{MachineArgs, Role, machine};
 use crate::cli::operate::{
@@ -14,9 +15,7 @@ use crate::cli::operate::{
 };
 use crate::cli::prove::{self, latency};
 use crate::cli::proxy::{self, proxies, rollout, service, targets};
-use crate::cli::run::{dev, serve};
-use crate::cli::shared::log::{LogArgs, RequestLogArgs};
-use crate::cli::shared::{Output, Remote, block_on, guarded};
+use crate::cli::run::{dev_node, serve};
 use crate::cli::store::{browse, elect, key, keys, keyspace, lease, lock, txn, version, watch};
 use crate::cli::users::{self, role};
 use crate::cli::workflows::{self, commit, worker};
@@ -25,17 +24,17 @@ use crate::cli::workflows::{self, commit, worker};
 #[derive(Subcommand, Debug)]
 pub enum Command {
     /// Start a cluster on this machine, to try things out.
-    Dev(Server<dev::DevArgs>),
+    Dev(Server<quorate_dev::DevArgs>),
     /// Kill, pause, slow down and cut off the nodes of `quorate dev`, and heal them.
-    Fault(WithVerb<dev::FaultCommand>),
+    Fault(WithVerb<quorate_dev::FaultCommand>),
     /// Take the guided tour of `quorate dev --demo`.
-    Tour(WithArgs<dev::TourArgs>),
+    Tour(WithArgs<quorate_dev::TourArgs>),
     /// Run one node for `quorate dev`.
     #[command(hide = true)]
-    DevNode(Box<Server<dev::DevNodeArgs>>),
+    DevNode(Box<Server<dev_node::DevNodeArgs>>),
     /// Hold a lock for the tour.
     #[command(hide = true)]
-    DevHolder(dev::HolderArgs),
+    DevHolder(quorate_dev::HolderArgs),
     /// Run one node.
     Serve(Box<Server<serve::ServeArgs>>),
     /// Read keys.
@@ -166,7 +165,7 @@ pub enum Command {
     /// Record what the nodes do, draw a request's way, and show which step could have caused which.
     Trace(WithVerb<prove::TraceCommand>),
     /// Load a cluster and measure.
-    Bench(bench::BenchArgs),
+    Bench(quorate_bench::BenchArgs),
     /// Print the completion script of a shell.
     #[command(after_help = "Example:
   quorate completion bash > /etc/bash_completion.d/quorate")]
@@ -270,11 +269,11 @@ pub struct Local<V: Subcommand> {
 
 pub fn run(command: Command) -> anyhow::Result<()> {
     match command {
-        Command::Dev(Server { args, .. }) => block_on(dev::run(args)),
-        Command::Fault(WithVerb { remote, verb }) => block_on(dev::fault(&remote, verb)),
-        Command::Tour(WithArgs { remote, args }) => block_on(dev::tour(&remote, args)),
-        Command::DevNode(flags) => dev::run_node(&flags.args),
-        Command::DevHolder(args) => block_on(dev::hold(args)),
+        Command::Dev(Server { args, .. }) => block_on(quorate_dev::run(args)),
+        Command::Fault(WithVerb { remote, verb }) => block_on(quorate_dev::fault(&remote, verb)),
+        Command::Tour(WithArgs { remote, args }) => block_on(quorate_dev::tour(&remote, args)),
+        Command::DevNode(flags) => dev_node::run(&flags.args),
+        Command::DevHolder(args) => block_on(quorate_dev::hold(args)),
         Command::Serve(flags) => serve::run(&flags.args),
         Command::Get(WithArgs { remote, args }) => block_on(keys::get(&remote, args)),
         Command::Put(WithArgs { remote, args }) => block_on(keys::put(&remote, args)),
@@ -317,7 +316,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         Command::HostAgent(flags) => block_on(machine(&flags.remote, Role::HostAgent, &flags.args)),
         Command::Egress(flags) => block_on(machine(&flags.remote, Role::Egress, &flags.args)),
         Command::Import(args) => block_on(import::run(args)),
-        Command::Bench(args) => block_on(bench::run(args)),
+        Command::Bench(args) => block_on(quorate_bench::run(args)),
         Command::Key(Local { verb, output }) => key::run(&verb, output),
         Command::Wal(Local { verb, output }) => wal::run(&verb, output),
         Command::Check(Local { verb, output }) => prove::check(verb, output),

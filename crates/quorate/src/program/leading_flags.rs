@@ -6,8 +6,7 @@
 use std::ffi::{OsStr, OsString};
 
 use clap::{Arg, Args, Command};
-
-use crate::cli::shared::Remote;
+use quorate_command_line::Remote;
 
 /// Adds the flags that may come first to `program`, so that its help, its manual page and completion know them.
 pub fn declared(program: Command) -> Command {

@@ -9,8 +9,8 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser};
+use quorate_command_line::{harmless, harmless_lines, log};
 
-use crate::cli::shared::{harmless, harmless_lines, log};
 use commands::{Command, run};
 
 /// The command line. Its title is the description of the package.

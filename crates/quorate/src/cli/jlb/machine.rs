@@ -14,9 +14,9 @@ use quorate_fleet_catalog::{address, change};
 use quorate_protocols::gossip::Roles;
 use quorate_protocols::jlb::{Affinity, Options, ServiceAddress, WEIGHT};
 use quorate_timing::duration::{self, some_seconds};
+use quorate_command_line::{Remote, block_on};
 
 use super::PINS;
-use crate::cli::shared::{Remote, block_on};
 
 /// What a machine does.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]

@@ -14,8 +14,7 @@ use quorate_fleet_catalog::change::{self, Change};
 use quorate_fleet_catalog::stored::HostSettings;
 use quorate_runtime::clock;
 use quorate_timing::duration;
-
-use crate::cli::shared::Remote;
+use quorate_command_line::Remote;
 
 /// Where programs are pinned, unless a flag says otherwise.
 const PINS: &str = "/sys/fs/bpf";
@@ -147,6 +146,6 @@ pub async fn jlb(remote: &Remote, command: JlbCommand) -> anyhow::Result<()> {
             let done = "has no programs, flows or routes of JLB now; the kernel's settings stay as they are";
             remote.output.say(&serde_json::json!({ "cleaned": address }), format!("{address} {done}"))
         }
-        JlbCommand::Greet { name } => crate::cli::run::dev::greet(&name).await,
+        JlbCommand::Greet { name } => quorate_dev::greet(&name).await,
     }
 }

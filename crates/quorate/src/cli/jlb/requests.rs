@@ -16,8 +16,7 @@ use quorate_fleet_catalog::stored::{HostSettings, StoredFleet};
 use quorate_fleet_catalog::{NO_FLEET, PATH};
 use quorate_runtime::clock;
 use serde::de::DeserializeOwned;
-
-use crate::cli::shared::Remote;
+use quorate_command_line::Remote;
 
 pub(super) async fn status(remote: &Remote) -> anyhow::Result<Status> {
     let status: Status = inquire(remote, PATH).await?;

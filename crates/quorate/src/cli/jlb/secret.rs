@@ -15,9 +15,9 @@ use quorate_fleet::FleetStore;
 use quorate_fleet_catalog::change::Changed;
 use quorate_fleet_catalog::stored::{Secret, StoredFleet};
 use tokio::time::{Instant, sleep};
+use quorate_command_line::Remote;
 
 use super::requests;
-use crate::cli::shared::Remote;
 
 /// How long the machines get for one step.
 const PATIENCE: Duration = Duration::from_secs(15);

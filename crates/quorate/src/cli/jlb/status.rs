@@ -6,8 +6,8 @@ use anyhow::bail;
 use quorate_fleet_catalog::report::{Probe, Sighting};
 use quorate_fleet_catalog::status::{MachineRow, Seen, ServiceRow, Status, Way};
 use quorate_fleet_catalog::stored::HostSettings;
+use quorate_command_line::{Line, Remote, Table, left, right};
 
-use crate::cli::shared::{Line, Remote, Table, left, right};
 use crate::cli::workflows::date;
 
 pub(super) fn status(remote: &Remote, status: &Status) -> anyhow::Result<()> {

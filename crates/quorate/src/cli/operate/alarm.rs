@@ -4,9 +4,9 @@
 use http::Method;
 use quorate_cluster_client::Repeat;
 use quorate_gateway::v1::{ALARMS_PATH, AlarmList, AlarmName, AlarmRow, ListedAlarm};
+use quorate_command_line::{Line, Remote, Table, left, right};
 
 use super::chain::KeyspaceNames;
-use crate::cli::shared::{Line, Remote, Table, left, right};
 
 /// Shows and ends alarms.
 #[derive(clap::Subcommand, Clone, Copy, Debug)]

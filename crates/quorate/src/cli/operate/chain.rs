@@ -4,17 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 use std::time::Duration;
 
-use anyhow::Context;
 use http::Method;
-use quorate_cluster_client::{Cluster, Credentials};
 use quorate_gateway::v1::{
     CHAINS_PATH, CanLose, ChainList, ChainReport, Chains, Condition, Copies, KEYSPACES_PATH, KeyspaceList, Length,
     MemberReport, NewHead, OwnRows, STATUS_PATH,
 };
 use serde::Serialize;
+use quorate_command_line::{Line, Output, Remote, Table, left, node_number, right, say};
 
 use super::status::can_lose;
-use crate::cli::shared::{Line, Output, Remote, Table, left, right, say};
 
 /// The keyspace with the number 0, which every cluster has.
 const DEFAULT_KEYSPACE: &str = "default";
@@ -164,14 +162,6 @@ impl KeyspaceNames {
             None => number.to_string(),
         }
     }
-}
-
-/// The place of each registered node in the first chain, by the node's number, as the node at `endpoint` knows it. `None` if
-/// that node does not answer.
-pub async fn places(endpoint: &str, credentials: &Credentials) -> Option<BTreeMap<u32, &'static str>> {
-    let node = Cluster::new(&[endpoint.to_owned()], credentials, Duration::from_secs(2));
-    let list: ChainList = node.get_json(CHAINS_PATH).await.ok()?;
-    Some(list.places())
 }
 
 async fn show(remote: &Remote) -> anyhow::Result<()> {
@@ -406,10 +396,4 @@ fn shortage(chain: &ChainReport) -> Option<&'static str> {
         ),
         _ => None,
     }
-}
-
-/// Parses the number of a node.
-pub fn node_number(text: &str) -> anyhow::Result<u32> {
-    let number = text.strip_prefix("node").unwrap_or(text).parse().ok().filter(|number| *number > 0);
-    number.with_context(|| format!("`{text}` is no node: give its number, which `quorate node list` shows"))
 }

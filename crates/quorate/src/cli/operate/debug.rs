@@ -12,9 +12,9 @@ use quorate_node::folder;
 use quorate_runtime::clock;
 use serde_json::json;
 use tokio::time::timeout;
+use quorate_command_line::{Remote, aside, new_file};
 
 use super::snapshot::bar;
-use crate::cli::shared::{Remote, aside, new_file};
 
 /// How much longer than `--timeout` the node may be silent, since it waits for other nodes itself.
 const COLLECTING_MAX: Duration = Duration::from_secs(10);

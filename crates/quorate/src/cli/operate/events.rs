@@ -7,8 +7,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use quorate_events::{Event, Severity};
 use quorate_gateway::v1::{EVENTS_LIMIT_MAX, EVENTS_PATH, EventList};
 use quorate_timing::{Backoff, duration};
-
-use crate::cli::shared::{Output, Remote, Table, aside, emit, left, right, until_ctrl_c};
+use quorate_command_line::{Output, Remote, Table, aside, emit, left, right, until_ctrl_c};
 
 /// The pauses while no node answers.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
@@ -34,7 +33,7 @@ pub struct EventsArgs {
     #[arg(long)]
     severity: Option<Severity>,
     /// Only events that this node recorded, or that are about it.
-    #[arg(long, value_parser = super::chain::node_number)]
+    #[arg(long, value_parser = quorate_command_line::node_number)]
     node: Option<u32>,
     /// Only events about this keyspace.
     #[arg(long)]

@@ -9,8 +9,7 @@ use quorate_gateway::v1::{LOG_LEVEL_PATH, LogLevel, NewLogLevel};
 use quorate_logging::Level;
 use quorate_timing::duration;
 use serde::Serialize;
-
-use crate::cli::shared::{Remote, Table, left, log};
+use quorate_command_line::{Remote, Table, left, log};
 
 /// Works with the level of the log of each node in `--endpoints`.
 #[derive(clap::Subcommand, Debug)]

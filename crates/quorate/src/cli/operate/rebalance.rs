@@ -6,8 +6,7 @@ use quorate_cluster_client::Repeat;
 use quorate_control::swami::called;
 use quorate_gateway::v1::{KEYSPACES_PATH, KeyspaceList, REBALANCE_PATH, RebalancePlan, ShiftRow, Switch};
 use serde_json::Value;
-
-use crate::cli::shared::{Line, Remote, Table, left};
+use quorate_command_line::{Line, Remote, Table, left};
 
 /// How many names a line lists.
 const NAMES_LEN_MAX: usize = 10;

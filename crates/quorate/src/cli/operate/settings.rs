@@ -7,8 +7,7 @@ use quorate_gateway::v1::{NewValue, SETTINGS_PATH};
 use quorate_node::config::settings::{SETTINGS, name};
 use quorate_node::settings::{Overview, Used};
 use serde_json::Value;
-
-use crate::cli::shared::{Line, Remote, Table, left, right};
+use quorate_command_line::{Line, Remote, Table, left, right};
 
 /// Works with the settings of the cluster.
 #[derive(clap::Subcommand, Debug)]

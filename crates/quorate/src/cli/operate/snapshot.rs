@@ -20,9 +20,8 @@ use quorate_node::{folder, snapshot};
 use serde_json::json;
 use tempfile::NamedTempFile;
 use tokio::task::spawn_blocking;
-
-use crate::cli::shared::new_file::{self, part_of};
-use crate::cli::shared::{Output, Remote, aside, say};
+use quorate_command_line::new_file::{self, part_of};
+use quorate_command_line::{Output, Remote, aside, say};
 
 /// How long a node may take to assemble a snapshot, before it sends the first byte.
 const ASSEMBLY_MAX: Duration = Duration::from_secs(3_600);
@@ -64,7 +63,7 @@ pub enum SnapshotCommand {
         #[arg(long, value_parser = folder::named)]
         config: Option<PathBuf>,
         /// The node whose destination is listed; by default the first one that has a schedule.
-        #[arg(long, conflicts_with = "config", value_parser = super::chain::node_number)]
+        #[arg(long, conflicts_with = "config", value_parser = quorate_command_line::node_number)]
         node: Option<u32>,
     },
     /// Copy a scheduled backup to a file, and check it. No node has to run.

@@ -16,8 +16,7 @@ use quorate_model::time::DRIFT_PER_MILLION;
 use quorate_runtime::clock;
 use quorate_timing::duration;
 use serde::Serialize;
-
-use crate::cli::shared::{Remote, Table, left, right};
+use quorate_command_line::{Remote, Table, left, right};
 
 /// How often to read a clock. The reading with the shortest request counts.
 const READINGS: usize = 10;

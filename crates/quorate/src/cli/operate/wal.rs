@@ -7,8 +7,7 @@ use anyhow::{Context, bail};
 use quorate_runtime::wal::format::Place;
 use quorate_runtime::wal::inspect::{Row, Verdict, inspect, verify};
 use quorate_runtime::wal::{Folder, segment_name};
-
-use crate::cli::shared::Output;
+use quorate_command_line::Output;
 
 /// Looks at a write-ahead log. Nothing is changed.
 #[derive(clap::Subcommand, Debug)]

@@ -10,10 +10,10 @@ use quorate_checker::{Exploration, trace};
 use quorate_diagram::Diagram;
 use quorate_timing::duration::seconds;
 use serde::Serialize;
+use quorate_command_line::{Line, Output, Table, emit, emit_paragraph, left, right};
 
 use super::drawing::DrawArgs;
 use super::{examples, progress_bar, threads};
-use crate::cli::shared::{Line, Output, Table, emit, emit_paragraph, left, right};
 
 /// The subcommand that runs all protocols.
 const ALL: &str = "all";

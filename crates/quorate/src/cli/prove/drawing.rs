@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use quorate_diagram::{Diagram, Kind, Step};
-
-use crate::cli::shared::emit_paragraph;
+use quorate_command_line::emit_paragraph;
 
 /// How wide a diagram in the terminal is, in characters.
 const DIAGRAM_WIDTH: usize = 120;

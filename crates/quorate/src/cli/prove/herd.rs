@@ -4,10 +4,10 @@ use anyhow::bail;
 use clap::Args;
 use quorate_herd_simulation::{Report, Seeds, Settings, run};
 use serde_json::{Value, json};
+use quorate_command_line::{Output, emit_paragraph, say};
 
 use super::simulate::Histories;
 use super::{progress_bar, threads};
-use crate::cli::shared::{Output, emit_paragraph, say};
 
 /// Which histories, and whether to show one.
 #[derive(Args, Debug)]

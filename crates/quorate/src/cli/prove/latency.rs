@@ -18,8 +18,7 @@ use quorate_timing::duration::approximate;
 use rand::seq::SliceRandom as _;
 use rustix::fs::{Advice, fadvise};
 use serde::Serialize;
-
-use crate::cli::shared::{Output, Table, left, right};
+use quorate_command_line::{Output, Table, left, right};
 
 /// Measures how long operations take here, from a register to a disk.
 #[derive(clap::Args, Debug)]

@@ -12,9 +12,9 @@ use quorate_gateway::v1::{Awaited, NewTrace, RequestList, TRACES_PATH, TraceList
 use quorate_timing::duration;
 use quorate_traces::{EXCERPT_STEPS_MAX, Excerpt, Relation, duration_text};
 use tokio::signal::unix::{SignalKind, signal};
+use quorate_command_line::{Line, Output, Remote, Table, aside, left, right};
 
 use super::drawing::DrawArgs;
-use crate::cli::shared::{Line, Output, Remote, Table, aside, left, right};
 
 /// Stands for the id of the newest trace.
 pub const LATEST: &str = "latest";

@@ -9,12 +9,12 @@ use quorate_checker::protocols::{PROTOCOLS, Protocol, Simulation};
 use quorate_checker::simulate::Report;
 use quorate_timing::duration::seconds;
 use serde_json::{Value, json};
+use quorate_command_line::{Output, Table, emit_paragraph, left, right, say};
 
 use super::balancing::{BalancingArgs, simulate_balancing};
 use super::drawing::DrawArgs;
 use super::herd::{HerdArgs, simulate_herd};
 use super::{examples, progress_bar, threads};
-use crate::cli::shared::{Output, Table, emit_paragraph, left, right, say};
 
 /// What to simulate.
 #[derive(Subcommand, Debug)]

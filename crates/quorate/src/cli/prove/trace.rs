@@ -6,9 +6,9 @@ use quorate_checker::protocols::{PROTOCOLS, Protocol};
 use quorate_diagram::{Diagram, Step};
 use quorate_traces::{Relation, Verdict, duration_text};
 use serde_json::json;
+use quorate_command_line::{Output, Remote, Table, aside, emit, left, right, say};
 
 use super::live_trace::{self, LiveCommand};
-use crate::cli::shared::{Output, Remote, Table, aside, emit, left, right, say};
 
 /// Looks at one history step by step.
 #[derive(clap::Subcommand, Debug)]

@@ -13,8 +13,7 @@ use anyhow::anyhow;
 use quorate_control_plane::daemon::Daemon;
 use quorate_proxy::Options;
 use quorate_service_catalog::split_address;
-
-use crate::cli::shared::Remote;
+use quorate_command_line::Remote;
 
 /// The flags of `quorate proxy`.
 #[derive(clap::Args, Debug)]

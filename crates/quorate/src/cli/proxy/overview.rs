@@ -2,9 +2,9 @@
 
 use quorate_meter::{CertificateLine, Experiment, Figures, Overview, TargetLine};
 use quorate_service_catalog::experiment::{Difference, REQUESTS_MIN, Verdict};
+use quorate_command_line::{Line, Table, facts, left, right};
 
 use super::service::summary;
-use crate::cli::shared::{Line, Table, facts, left, right};
 
 pub(super) fn lines(overview: &Overview) -> Vec<Line> {
     let serving = overview.proxies.iter().filter(|proxy| proxy.serves).count();

@@ -3,8 +3,7 @@
 use quorate_control_plane::reports;
 use quorate_meter::ProxyRow;
 use serde_json::json;
-
-use crate::cli::shared::{Line, Remote, Table, left};
+use quorate_command_line::{Line, Remote, Table, left};
 
 /// Looks at proxies instead of running one.
 #[derive(clap::Subcommand, Clone, Copy, Debug)]

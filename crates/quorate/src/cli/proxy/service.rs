@@ -7,10 +7,10 @@ use quorate_control_plane::{SERVICES_PATH, reports, service_path};
 use quorate_service_catalog::check_name;
 use quorate_service_catalog::stored::{Changed, ServiceList, ServiceRow};
 use serde_json::Value;
+use quorate_command_line::{Consent, Line, Remote, Table, aside, left, right};
 
 use super::settings::Settings;
 use super::show;
-use crate::cli::shared::{Consent, Line, Remote, Table, aside, left, right};
 
 /// The examples of `quorate service --help`.
 pub const STORY: &str = "Example:

@@ -114,7 +114,7 @@ fn assign(fields: &mut Value, key: &str, value: Value) -> anyhow::Result<()> {
 }
 
 fn read_file(path: &Path) -> anyhow::Result<Value> {
-    let (text, path) = (crate::cli::shared::read_file(path, FILE_BYTES_MAX)?, path.display());
+    let (text, path) = (quorate_command_line::read_file(path, FILE_BYTES_MAX)?, path.display());
     let fields: Value = if text.trim_start().starts_with('{') {
         serde_json::from_str(&text).with_context(|| format!("{path} is no JSON"))?
     } else {

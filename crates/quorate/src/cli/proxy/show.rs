@@ -12,10 +12,10 @@ use quorate_meter::{Meter, Overview, Proxies, Sample};
 use quorate_service_catalog::stored::ServiceRow;
 use quorate_timing::duration::some_seconds;
 use tokio::time::sleep;
+use quorate_command_line::{Output, Remote, next_screen, until_ctrl_c};
 
 use super::overview::lines;
 use super::service::name;
-use crate::cli::shared::{Output, Remote, next_screen, until_ctrl_c};
 
 /// Shows a service.
 #[derive(clap::Args, Debug)]

@@ -1,4 +1,4 @@
 //! The commands that run nodes.
 
-pub mod dev;
+pub mod dev_node;
 pub mod serve;

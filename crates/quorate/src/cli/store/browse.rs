@@ -3,8 +3,7 @@
 use quorate_client::api::encoded;
 use quorate_gateway::v1::{HISTORY_PATH, KEYS_PATH};
 use serde_json::{Value, json};
-
-use crate::cli::shared::{Line, Remote, Table, left, right};
+use quorate_command_line::{Line, Remote, Table, left, right};
 
 /// How many entries are asked for at once.
 const PAGE_LEN: usize = 1_000;

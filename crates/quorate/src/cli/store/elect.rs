@@ -8,9 +8,9 @@ use clap::builder::NonEmptyStringValueParser;
 use quorate_client::failover::PAUSE_MAX;
 use quorate_etcd_messages::v3electionpb::LeaderRequest;
 use quorate_etcd_messages::v3electionpb::election_client::ElectionClient;
+use quorate_command_line::{Line, Remote, until_ctrl_c};
 
 use super::lock::{client, lock_duration, run_while_held};
-use crate::cli::shared::{Line, Remote, until_ctrl_c};
 
 /// Leads when it is its turn, or observes who does.
 #[derive(clap::Args, Debug)]

@@ -6,8 +6,7 @@ use std::num::NonZeroU32;
 use anyhow::{Context, bail};
 use quorate_model::hash::{DIGITS_MAX, hashed, plain, shard};
 use serde_json::json;
-
-use crate::cli::shared::{Line, Output};
+use quorate_command_line::{Line, Output};
 
 /// Makes hashed keys, and turns them back into plain ones.
 #[derive(clap::Subcommand, Debug)]

@@ -11,10 +11,9 @@ use quorate_etcd_messages::mvccpb::KeyValue;
 use quorate_frontend::compare_and_set;
 use quorate_kv::{Delete, LeaseId, Op, OpDone, Put, Span};
 use quorate_node::parse::{self, Fence, prefix_end};
+use quorate_command_line::{Consent, Line, Remote};
 
 use quorate_service_catalog::stored::SERVICES_PREFIX;
-
-use crate::cli::shared::{Consent, Line, Remote};
 
 /// Which keys.
 #[derive(clap::Args, Clone, Debug)]

@@ -10,9 +10,7 @@ use quorate_gateway::v1::{
     Shards,
 };
 use serde_json::{Value, json};
-
-use crate::cli::operate::chain::node_number;
-use crate::cli::shared::{Line, Remote, Table, confirm, left, right};
+use quorate_command_line::{node_number, Line, Remote, Table, confirm, left, right};
 
 /// What `show` takes from the status of a keyspace.
 const USAGE: [&str; 3] = ["keys", "bytes", "quota_bytes"];

@@ -17,8 +17,7 @@ use quorate_gateway::v1::LockPage;
 use quorate_job::{Job, StopSignals};
 use quorate_timing::duration;
 use tokio::sync::oneshot;
-
-use crate::cli::shared::{Line, Remote, aside, end_like, say};
+use quorate_command_line::{Line, Remote, aside, end_like, say};
 
 /// The environment variable with the leases of all locks around this one. With it, the cluster detects clients that wait for each other in
 /// a ring.

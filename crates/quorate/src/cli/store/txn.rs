@@ -7,9 +7,9 @@ use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_etcd_messages::etcdserverpb::kv_client::KvClient;
 use quorate_kv::Txn;
 use quorate_node::parse::{condition, operation, operation_id};
+use quorate_command_line::{Line, Remote};
 
 use super::keys::lines;
-use crate::cli::shared::{Line, Remote};
 
 /// Reads and writes several keys at one revision, if all conditions hold.
 #[derive(clap::Args, Debug)]

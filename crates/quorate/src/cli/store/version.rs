@@ -7,9 +7,9 @@ use quorate_client::api::encoded;
 use quorate_gateway::v1::VERSIONS_PATH;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use quorate_command_line::{Line, Output, Remote, emit};
 
 use super::keys::value;
-use crate::cli::shared::{Line, Output, Remote, emit};
 
 /// Writes and reads bases and details.
 #[derive(clap::Subcommand, Debug)]

@@ -4,8 +4,7 @@ use bytes::Bytes;
 use http::Method;
 use quorate_cluster_client::Error;
 use serde_json::{Value, json};
-
-use crate::cli::shared::{Line, Output, Remote};
+use quorate_command_line::{Line, Output, Remote};
 
 /// A change in both forms.
 pub(super) struct Change {

@@ -6,9 +6,7 @@ use quorate_client::api::encoded;
 use quorate_gateway::v1::{AUDIT_PATH, AuditPage, AuditRow, SilentNode};
 use quorate_timing::duration;
 use serde_json::json;
-
-use crate::cli::operate::chain::node_number;
-use crate::cli::shared::{Remote, Table, aside, left, right};
+use quorate_command_line::{node_number, Remote, Table, aside, left, right};
 
 /// Which lines to show.
 #[derive(clap::Args, Debug)]

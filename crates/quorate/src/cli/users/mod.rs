@@ -14,8 +14,8 @@ use quorate_frontend::reset_root_password;
 use quorate_node::config::Config;
 use quorate_node::folder;
 use serde_json::{Value, json};
+use quorate_command_line::Remote;
 
-use crate::cli::shared::Remote;
 use api::{Change, get, list, text, texts, v1, v3};
 
 /// How much of standard input is read for a password.

@@ -11,9 +11,9 @@ use quorate_etcd_messages::authpb::Permission;
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_kv::Span;
 use serde_json::{Value, json};
+use quorate_command_line::{Line, Remote};
 
 use super::api::{Change, get, items, list, text, v1, v3};
-use crate::cli::shared::{Line, Remote};
 
 /// The kinds of permissions, in the order of etcd's numbers.
 const ACCESS: [&str; 3] = ["read", "write", "readwrite"];

@@ -8,11 +8,11 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use quorate_states_language::execution::SKIP;
 use serde_json::{Value, json};
+use quorate_command_line::{Line, Output, aside, facts};
 
 use super::history::{Reader, is_parked};
 use super::service::{Call, CallError, Service};
 use super::{Type, arn, date, document, map_runs, read_input, short, table, unique_name, word};
-use crate::cli::shared::{Line, Output, aside, facts};
 
 /// The longest that an express workflow runs.
 const EXPRESS_TIME_MAX: Duration = Duration::from_secs(300);

@@ -11,10 +11,10 @@ use quorate_states_language::{Definition, Mark};
 use quorate_timing::Backoff;
 use serde_json::{Value, json};
 use tokio::time::sleep;
+use quorate_command_line::{Line, Output, Table, emit, left, right};
 
 use super::service::{Call, CallError, Service};
 use super::{date, short, word};
-use crate::cli::shared::{Line, Output, Table, emit, left, right};
 
 const PAGE_EVENTS: usize = 200;
 /// The pauses between two looks at an execution without new events.

@@ -10,11 +10,11 @@ use quorate_states_language::graph::graph as draw;
 use quorate_states_language::{Definition, Diagnostic};
 use quorate_workflow_host::{Review, review};
 use serde_json::{Value, json};
+use quorate_command_line::{Consent, harmless};
 
 use super::service::{Service, account, note};
 use super::source::{Source, Substitutions};
 use super::{Type, arn, arn_prefix, date, document, history, is_execution, short, table, warnings, word};
-use crate::cli::shared::{Consent, harmless};
 
 /// The API demands a role. Tasks run with the rights of the user who wrote the definition, so it means nothing.
 pub(super) fn role_arn() -> String {

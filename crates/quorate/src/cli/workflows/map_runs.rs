@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use anyhow::ensure;
 use serde_json::{Value, json};
+use quorate_command_line::{Line, Output, facts};
 
 use super::service::{CallError, Service};
 use super::{date, execution_arn, short, word};
-use crate::cli::shared::{Line, Output, facts};
 
 /// What has become of items or children, and the word for it.
 const COUNTS: [(&str, &str); 7] = [

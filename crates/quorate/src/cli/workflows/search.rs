@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use quorate_command_line::{Output, aside};
 
 use super::executions::advice;
 use super::history::is_parked;
 use super::map_runs::is_map_run;
 use super::service::{Service, note};
 use super::{arn, date, short, table, word};
-use crate::cli::shared::{Output, aside};
 
 const STATUSES: [&str; 5] = ["RUNNING", "SUCCEEDED", "FAILED", "TIMED_OUT", "ABORTED"];
 

@@ -6,9 +6,9 @@ use std::sync::OnceLock;
 use quorate_worker::StepFunctions;
 use quorate_workflow_host::DEFAULT_ACCOUNT;
 use serde_json::{Value, json};
+use quorate_command_line::{Line, Output, Remote, aside};
 
 use super::routes::DESCRIBE_CALLER;
-use crate::cli::shared::{Line, Output, Remote, aside};
 
 pub(super) use quorate_worker::{Call, CallError};
 

@@ -16,12 +16,12 @@ use quorate_states_language::mock_file::{MOCK_FILE_BYTES_MAX, NoTestCase, TestCa
 use quorate_states_language::test_run::{Obstacle, TEST_EVENTS_MAX, TestRun, test_run};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value, json};
+use quorate_command_line::{Line, Output};
 
 use super::machines::{invalid, parse, role_arn, sandbox};
 use super::service::Service;
 use super::source::{DefinitionFile, read_data};
 use super::{Type, arn, history, read_input, unique_name, word};
-use crate::cli::shared::{Line, Output};
 
 pub(super) const EXAMPLES: &str = r#"Examples:
   quorate workflow test order.asl.yaml --mocks mocks.json --case Sunny --expect-output '{"paid": true}'

@@ -7,12 +7,12 @@ use quorate_states_language::Definition;
 use quorate_states_language::definition::Kind;
 use quorate_states_language::json::without_nulls;
 use serde_json::{Value, json};
+use quorate_command_line::{facts, harmless};
 
 use super::machines::{invalid, parse, role_arn};
 use super::service::{Call, CallError, Service};
 use super::source::{DefinitionFile, Source};
 use super::{Type, read_input, word};
-use crate::cli::shared::{facts, harmless};
 
 pub(super) const EXAMPLES: &str = r#"Examples:
   quorate workflow test-state order.asl.yaml --state Charge --input '{"sku": 7}' --mock-result '{"paid": true}' --inspect

@@ -9,10 +9,10 @@ use quorate_server::interrupted;
 use quorate_timing::duration::some_seconds;
 use quorate_worker::{Report, WorkerSettings, is_program};
 use serde_json::json;
+use quorate_command_line::{Output, Remote, aside, mention};
 
 use super::service::Service;
 use super::{arn, word};
-use crate::cli::shared::{Output, Remote, aside, mention};
 
 /// Runs a command for each task of an activity.
 #[derive(clap::Args, Debug)]

@@ -10,9 +10,9 @@ use rustix::process::{Signal, getpid, kill_process};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
+use quorate_command_line::{Output, mention};
 
 use crate::cli::operate::snapshot::{download_counter, versions_counter};
-use crate::cli::shared::{Output, mention};
 
 /// Follows until a cutover succeeds.
 pub async fn run(cluster: NewCluster, source: Source, output: Output) -> anyhow::Result<Restored> {

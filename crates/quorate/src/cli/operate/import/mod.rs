@@ -12,9 +12,9 @@ use quorate_node::config::Config;
 use quorate_node::folder;
 use quorate_node::recovery::{Bump, NewCluster};
 use quorate_node::snapshot::is_first_format;
+use quorate_command_line::{CredentialArgs, Output};
 
 use super::snapshot::{report, versions_counter};
-use crate::cli::shared::{CredentialArgs, Output};
 
 /// What to import, and for which node.
 #[derive(clap::Args)]

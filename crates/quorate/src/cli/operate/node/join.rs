@@ -11,8 +11,7 @@ use quorate_node::folder;
 use quorate_node::peer_tls::{Admission, Secrets, Ticket};
 use quorate_protocols::gossip::ZONE_BYTES_MAX;
 use quorate_tls::{Identity, Trust};
-
-use crate::cli::shared::{Output, Remote, say};
+use quorate_command_line::{Output, Remote, say};
 
 /// Where a new node will be.
 #[derive(clap::Args, Debug)]

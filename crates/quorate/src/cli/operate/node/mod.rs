@@ -10,9 +10,8 @@ use http::Method;
 use quorate_gateway::v1::{CHAINS_PATH, ChainList, KEYSPACES_PATH, KeyspaceList, NODES_PATH, NodeList, NodeRow};
 use quorate_timing::duration::approximate;
 use serde_json::{Value, json};
+use quorate_command_line::{node_number, Line, Remote, Table, aside, facts, left, right};
 
-use super::chain::node_number;
-use crate::cli::shared::{Line, Remote, Table, aside, facts, left, right};
 use join::{JoinArgs, join};
 use trust::{CaCommand, TicketArgs};
 

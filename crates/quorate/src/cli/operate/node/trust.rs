@@ -9,8 +9,7 @@ use quorate_node::hex;
 use quorate_node::peer_tls::Ticket;
 use quorate_timing::duration::some_seconds;
 use serde_json::json;
-
-use crate::cli::shared::{Output, Remote, aside, say};
+use quorate_command_line::{Output, Remote, aside, say};
 
 /// How often the progress of a change is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -14,9 +14,9 @@ use quorate_etcd_messages::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_gateway::v1::{CHAINS_PATH, CanLose, ChainList, SETTINGS_PATH};
 use quorate_node::settings::Overview;
 use serde::Serialize;
+use quorate_command_line::{Line, Remote, Table, left, right};
 
 use super::{chain, settings};
-use crate::cli::shared::{Line, Remote, Table, left, right};
 
 /// How long a node that has told its status may take to say what it knows of its cluster.
 const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);

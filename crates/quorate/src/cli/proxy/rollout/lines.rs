@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use quorate_timing::duration::approximate;
 use serde_json::Value;
+use quorate_command_line::{Line, Table, left, right};
 
 use super::status::{Rollout, State};
-use crate::cli::shared::{Line, Table, left, right};
 use crate::cli::workflows::parking_advice;
 
 pub(super) fn title(Rollout { service, group, execution, shares, .. }: &Rollout) -> String {

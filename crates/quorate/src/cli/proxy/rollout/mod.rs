@@ -14,9 +14,9 @@ use http::Method;
 use quorate_cluster_client::{Cluster, ErrorKind};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
+use quorate_command_line::{Line, Output, Remote, aside, emit};
 
 use super::service::name;
-use crate::cli::shared::{Line, Output, Remote, aside, emit};
 use status::{Rollout, State};
 
 /// The definition.

@@ -14,9 +14,9 @@ use quorate_service_catalog::stored::ServiceRow;
 use quorate_timing::duration::{self, some_seconds};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
+use quorate_command_line::aside;
 
 use super::{MACHINE_PREFIX, POLL_PAUSE, WORKFLOW, name, status};
-use crate::cli::shared::aside;
 use crate::cli::workflows::{definition_as_json, read_definition, unique_name};
 
 /// With these limits, the history of an execution stays below its own.

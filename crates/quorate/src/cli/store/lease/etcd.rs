@@ -6,9 +6,9 @@ use anyhow::ensure;
 use quorate_cluster_client::{Session, whole_seconds};
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_etcd_messages::etcdserverpb::lease_client::LeaseClient;
+use quorate_command_line::{Line, Remote};
 
 use super::{granted_line, no_lease, renewed_line, revoked_line, times_line};
-use crate::cli::shared::{Line, Remote};
 
 pub(super) async fn grant(remote: &Remote, term: Duration) -> anyhow::Result<()> {
     let request = pb::LeaseGrantRequest { ttl: whole_seconds(term), id: 0 };

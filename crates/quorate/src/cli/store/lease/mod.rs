@@ -17,8 +17,7 @@ use quorate_gateway::v1::{GrantedLease, LEASES_PATH, LeasePage, LeasedKey, NewLe
 use quorate_node::parse;
 use quorate_timing::duration::some_seconds;
 use serde::de::{DeserializeOwned, IgnoredAny};
-
-use crate::cli::shared::{Line, Output, Remote, aside, emit, until_ctrl_c};
+use quorate_command_line::{Line, Output, Remote, aside, emit, until_ctrl_c};
 
 /// How many leases or keys one request asks for.
 const PAGE_LEN: u32 = 1_000;
