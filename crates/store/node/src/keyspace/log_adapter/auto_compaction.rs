@@ -15,7 +15,7 @@ use quorate_kv::{Command, Revision};
 use quorate_model::Instant;
 use quorate_runtime::host::AdapterContext;
 
-use super::{Chore, LogAdapter, Role};
+use super::{Chore, Replica, Requests, Role};
 use crate::config::AutoCompaction;
 
 /// The time between two compactions by the number of revisions.
@@ -71,23 +71,21 @@ impl Compactor {
             }
         }
     }
-}
 
-impl LogAdapter {
     /// On the head, orders old versions to be forgotten if that is due.
-    pub(super) fn order_compaction(&mut self, cx: &mut AdapterContext<'_, Role>) {
-        if !self.ticked || !self.catch_up.is_done() || self.compactor.rule == AutoCompaction::Off {
+    pub fn order_compaction(&mut self, replica: &Replica, requests: &mut Requests, cx: &mut AdapterContext<'_, Role>) {
+        if self.rule == AutoCompaction::Off {
             return;
         }
-        let view = self.member(cx).machine().view();
+        let view = replica.member(cx).machine().view();
         let (revision, compacted) = (view.revision(), view.compacted());
-        let Some(up_to) = self.compactor.due(revision, cx.now) else { return };
-        if self.chores.contains(&Chore::Compaction) || !self.is_head(cx) {
+        let Some(up_to) = self.due(revision, cx.now) else { return };
+        if requests.is_in_flight(Chore::Compaction) || !replica.is_head(cx) {
             return;
         }
-        self.compactor.since = Some(cx.now);
+        self.since = Some(cx.now);
         if up_to > compacted {
-            self.order(Chore::Compaction, Command::Compact(up_to), cx);
+            requests.order(replica, Chore::Compaction, Command::Compact(up_to), cx);
         }
     }
 }

@@ -25,7 +25,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::super::peer_rpc::{PeerRpc, PeerRpcBody, PeerRpcId};
 use super::super::{InUse, View};
-use super::{Chore, LogAdapter, PendingRequest, Role};
+use super::{CatchUp, Chore, PendingRequest, Replica, Requests, Role};
 
 /// How long a member repeats its hash: messages may be lost, and other members may take longer to hash their stores.
 const SEND_FOR: Duration = Duration::from_secs(60);
@@ -112,100 +112,118 @@ impl Comparison {
             self.hashes.pop_first();
         }
     }
-}
 
-impl LogAdapter {
     /// Takes the next step of a comparison, if one is due.
-    pub(super) fn advance_comparison(&mut self, cx: &mut AdapterContext<'_, Role>) {
-        self.order_comparison(cx);
-        self.hash_store(cx);
-        let member = self.member(cx);
+    pub fn advance(
+        &mut self,
+        replica: &Replica,
+        requests: &mut Requests,
+        catch_up: &CatchUp,
+        cx: &mut AdapterContext<'_, Role>,
+    ) {
+        self.order_comparison(replica, requests, catch_up, cx);
+        self.hash_store(replica, cx);
+        let member = replica.member(cx);
         if member.machine().view().alarms().iter().any(|alarm| alarm.kind == AlarmKind::Corrupt) {
-            self.comparison.on_alarm(member.standing().applied);
-            self.signals.used.note(); // the keyspace stays awake, so that a search for alarms need not wake any
+            self.on_alarm(member.standing().applied);
+            replica.signals.used.note(); // the keyspace stays awake, so that a search for alarms need not wake any
         }
-        let Some((index, hash, until)) = self.comparison.own else { return };
-        let members = self.member(cx).members();
-        if !members.contains(&self.options.me) {
-            self.comparison.own = None; // the node receives a copy, or has left the keyspace
+        let Some((index, hash, until)) = self.own else { return };
+        let members = replica.member(cx).members();
+        if !members.contains(&replica.options.me) {
+            self.own = None; // the node receives a copy, or has left the keyspace
             return;
         }
-        let known = self.comparison.hashes.get(&index).cloned().unwrap_or_default();
+        let known = self.hashes.get(&index).cloned().unwrap_or_default();
         match verdict(&members, &known, hash) {
             Verdict::Differs => {
-                if let Err(error) = self.options.store.condemn() {
+                if let Err(error) = replica.options.store.condemn() {
                     tracing::error!("cannot note in the store's folder that its data is wrong: {error}");
                 }
                 return;
             }
-            Verdict::Divided => self.raise_corrupt(index, cx),
+            Verdict::Divided => self.raise_corrupt(replica, requests, index, cx),
             Verdict::Same | Verdict::Open => {}
         }
         if cx.now >= until {
-            self.comparison.own = None;
-        } else if cx.now - self.comparison.sent_at >= SEND_INTERVAL {
-            self.comparison.sent_at = cx.now;
-            let id = PeerRpcId { node: self.options.me.0, number: index };
-            let others = members.into_iter().filter(|node| *node != self.options.me);
-            others.for_each(|node| self.send_rpc(PeerRpc { id, body: PeerRpcBody::Holds(index, hash) }, node, cx));
+            self.own = None;
+        } else if cx.now - self.sent_at >= SEND_INTERVAL {
+            self.sent_at = cx.now;
+            let id = PeerRpcId { node: replica.options.me.0, number: index };
+            for node in members.into_iter().filter(|node| *node != replica.options.me) {
+                replica.send_rpc(PeerRpc { id, body: PeerRpcBody::Holds(index, hash) }, node, cx);
+            }
         }
     }
 
     /// On the head, orders a comparison if one is due.
-    fn order_comparison(&mut self, cx: &mut AdapterContext<'_, Role>) {
-        let Some(every) = self.comparison.every else { return };
-        let due = *self.comparison.due.get_or_insert(cx.now + every);
-        if cx.now < due || self.chores.contains(&Chore::Comparison) || !self.catch_up.is_done() {
+    fn order_comparison(
+        &mut self,
+        replica: &Replica,
+        requests: &mut Requests,
+        catch_up: &CatchUp,
+        cx: &mut AdapterContext<'_, Role>,
+    ) {
+        let Some(every) = self.every else { return };
+        let due = *self.due.get_or_insert(cx.now + every);
+        if cx.now < due || requests.is_in_flight(Chore::Comparison) || !catch_up.is_done() {
             return;
         }
-        let member = self.member(cx);
-        if self.is_head(cx) && Feature::Comparisons.is_on(member.machine().view().level()) && member.members().len() > 1
+        let member = replica.member(cx);
+        if replica.is_head(cx)
+            && Feature::Comparisons.is_on(member.machine().view().level())
+            && member.members().len() > 1
         {
-            self.comparison.due = Some(cx.now + every);
-            self.order(Chore::Comparison, Command::Compare, cx);
+            self.due = Some(cx.now + every);
+            requests.order(replica, Chore::Comparison, Command::Compare, cx);
         }
     }
 
     /// Lets another thread hash the store as it was at the index of the newest comparison.
-    fn hash_store(&mut self, cx: &AdapterContext<'_, Role>) {
-        if let Some((index, hash, _)) = &mut self.comparison.hashing {
+    fn hash_store(&mut self, replica: &Replica, cx: &AdapterContext<'_, Role>) {
+        if let Some((index, hash, _)) = &mut self.hashing {
             match hash.try_recv() {
                 Ok(hash) => {
                     let index = *index;
-                    (self.comparison.hashing, self.comparison.own) = (None, Some((index, hash, cx.now + SEND_FOR)));
-                    self.comparison.on_hash(self.options.me, index, hash);
+                    (self.hashing, self.own) = (None, Some((index, hash, cx.now + SEND_FOR)));
+                    self.on_hash(replica.options.me, index, hash);
                 }
                 Err(oneshot::error::TryRecvError::Empty) => {}
-                Err(oneshot::error::TryRecvError::Closed) => self.comparison.hashing = None, // the store failed, and reports it
+                Err(oneshot::error::TryRecvError::Closed) => self.hashing = None, // the store failed, and reports it
             }
             return;
         }
-        let Some((index, view)) = self.member(cx).machine().take_compared() else { return };
-        if *index <= self.comparison.hashed_index {
+        let Some((index, view)) = replica.member(cx).machine().take_compared() else { return };
+        if *index <= self.hashed_index {
             return;
         }
-        self.comparison.due = self.comparison.every.map(|every| cx.now + every);
+        self.due = self.every.map(|every| cx.now + every);
         let (sender, hash) = oneshot::channel();
         let (index, view) = (*index, view.clone());
         tokio::task::spawn_blocking(move || {
             let _ = sender.send(hash_of(&view)); // the node may have stopped
         });
-        (self.comparison.hashed_index, self.comparison.hashing) =
-            (index, Some((index, hash, InUse::of(&self.signals))));
+        (self.hashed_index, self.hashing) = (index, Some((index, hash, InUse::of(&replica.signals))));
     }
 
-    fn raise_corrupt(&mut self, index: u64, cx: &mut AdapterContext<'_, Role>) {
-        if index <= self.comparison.alarmed_index || self.chores.contains(&Chore::Alarm) || !self.is_head(cx) {
+    fn raise_corrupt(
+        &mut self,
+        replica: &Replica,
+        requests: &mut Requests,
+        index: u64,
+        cx: &mut AdapterContext<'_, Role>,
+    ) {
+        if index <= self.alarmed_index || requests.is_in_flight(Chore::Alarm) || !replica.is_head(cx) {
             return;
         }
         tracing::error!(
             "the members hold different data in keyspace {}, and no majority holds the same: nothing is written to it until \
              somebody has looked. `docs/operate/recovery.md` says how to go on",
-            self.options.name
+            replica.options.name
         );
-        self.chores.insert(Chore::Alarm);
-        let alarm = Alarm { member: self.options.me.0.into(), kind: AlarmKind::Corrupt };
-        self.request(PendingRequest::Corrupt(index), Request::Command(Command::AlarmRaise(alarm)), cx);
+        requests.begin(Chore::Alarm);
+        let alarm = Alarm { member: replica.options.me.0.into(), kind: AlarmKind::Corrupt };
+        requests.request(replica, PendingRequest::Corrupt(index), Request::Command(Command::AlarmRaise(alarm)), cx);
     }
 }
 

@@ -2,25 +2,29 @@
 
 use quorate_protocols::chain::Configuration;
 
-use super::LogAdapter;
+use super::Replica;
 
-impl LogAdapter {
+/// The configuration that was last reported.
+#[derive(Default)]
+pub(super) struct ReportedConfiguration(Option<Configuration>);
+
+impl ReportedConfiguration {
     /// Reports what has changed in the chain since the last call, which may be several changes.
-    pub(super) fn report_configuration(&mut self, now: &Configuration) {
-        if self.reported_configuration.as_ref().is_some_and(|before| before.prefix_len() == now.prefix_len()) {
+    pub fn report(&mut self, replica: &Replica, now: &Configuration) {
+        if self.0.as_ref().is_some_and(|before| before.prefix_len() == now.prefix_len()) {
             return;
         }
-        self.signals.on_configuration(now.prefix_len());
-        if self.reported_configuration.as_ref().is_none_or(|before| before.head() != now.head()) {
-            self.signals.on_new_head();
+        replica.signals.on_configuration(now.prefix_len());
+        if self.0.as_ref().is_none_or(|before| before.head() != now.head()) {
+            replica.signals.on_new_head();
         }
         let members: Vec<_> = now.members().iter().map(|node| node.0.to_string()).collect();
         let (members, prefix_len) = (members.join(" > "), now.prefix_len());
-        let before = self.reported_configuration.replace(now.clone());
+        let before = self.0.replace(now.clone());
         let changes = before.map(|before| changes(&before, now).join(", ")).unwrap_or_default();
         let colon = if changes.is_empty() { "" } else { ": " };
         tracing::info!(
-            keyspace = %self.options.name,
+            keyspace = %replica.options.name,
             "chain {members} (configuration {prefix_len}){colon}{changes}"
         );
     }

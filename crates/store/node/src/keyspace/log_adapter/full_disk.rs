@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use quorate_events::Kind;
 use quorate_timing::duration::approximate;
 
-use super::LogAdapter;
+use super::Replica;
 
 /// A full disk is reported again at this interval for [`REMINDING_OFTEN_FOR`], and then whenever its time has doubled.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
@@ -19,7 +19,7 @@ const REMINDER_INTERVAL_MAX: Duration = Duration::from_hours(1);
 static REMINDED_AT: Mutex<Option<Instant>> = Mutex::new(None);
 
 /// One keyspace's wait for room.
-pub(super) struct FullDisk {
+struct FullDisk {
     since: Instant,
     /// When its last turn to remind was, and how much later the next one is.
     turn_at: Instant,
@@ -48,27 +48,31 @@ impl FullDisk {
     }
 }
 
-impl LogAdapter {
+/// Records the events of one keyspace. It has a wait while the disk is full.
+#[derive(Default)]
+pub(super) struct DiskEvents(Option<FullDisk>);
+
+impl DiskEvents {
     /// Records what has changed, and reminds. `shortage` says what has no room on the disk, if anything.
-    pub(super) fn notice_disk(&mut self, shortage: Option<&'static str>) {
-        let name = &self.options.name;
+    pub fn notice_shortage(&mut self, replica: &Replica, shortage: Option<&'static str>) {
+        let name = &replica.options.name;
         let Some(reason) = shortage else {
-            if self.full_disk.take().is_some() {
-                self.notice(Kind::DiskFreed, &format!("has room for {name} again")).record();
+            if self.0.take().is_some() {
+                replica.notice(Kind::DiskFreed, &format!("has room for {name} again")).record();
             }
             return;
         };
         let now = Instant::now();
-        let what = if let Some(full) = &mut self.full_disk {
+        let what = if let Some(full) = &mut self.0 {
             if !full.takes_turn(now, &REMINDED_AT) {
                 return;
             }
             format!("still has no room for {name}, after {}", approximate(now - full.since))
         } else {
-            self.full_disk = Some(FullDisk::new(now));
+            self.0 = Some(FullDisk::new(now));
             format!("takes no new work for {name} until it has room")
         };
-        self.notice(Kind::DiskFull, &what).because(reason).record();
+        replica.notice(Kind::DiskFull, &what).because(reason).record();
     }
 }
 

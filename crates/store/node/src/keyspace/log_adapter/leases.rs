@@ -4,6 +4,7 @@
 //! until a command has passed its chain that it proposed after them. Both prove that no other node was the head at that time, and a later
 //! head counts each lease from its full term.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use quorate_kv::{Command, LeaseId};
@@ -13,16 +14,29 @@ use quorate_runtime::host::AdapterContext;
 
 use super::super::lessor::Lessor;
 use super::super::peer_rpc::{PeerRpc, PeerRpcBody, PeerRpcId};
+use super::super::tick_timer::TickTimer;
 use super::super::{LeaseTime, Refusal, ReplyTo};
-use super::{LogAdapter, Member, PendingRequest, Role, Voting};
+use super::shadow_leases::ShadowLeases;
+use super::{PendingRequest, Replica, Requests, Role};
 
 /// How long an RPC waits for its answer before it is sent again.
 const RPC_TIMEOUT: Duration = Duration::from_millis(500);
 /// How many RPCs may wait for leases whose grant is not applied here yet.
 const DEFERRED_RPCS_MAX: usize = 4_096;
 
+/// See the module.
+pub(super) struct Leases {
+    rpcs: HashMap<PeerRpcId, PendingRpc>,
+    /// RPCs of other adapters about leases that this node does not know yet.
+    deferred_rpcs: Vec<(Pid, PeerRpc)>,
+    lessor: Lessor,
+    shadows: ShadowLeases,
+    /// Asks for a tick when the next lease expires.
+    timer: TickTimer,
+}
+
 /// An RPC to the head's adapter that waits for its answer.
-pub(super) struct PendingRpc {
+struct PendingRpc {
     body: PeerRpcBody,
     sent_at: Instant,
     /// The head to which it was sent, if there was one.
@@ -45,96 +59,121 @@ impl PeerRpcCaller {
 }
 
 /// Only the leader of the default keyspace takes over. Other keyspaces end a lease when it is gone there, which no later leader can undo.
-pub(super) fn new_lessor(voting: Option<&Voting>) -> Lessor {
-    if voting.is_some() { Lessor::taking_over() } else { Lessor::default() }
+fn new_lessor(replica: &Replica) -> Lessor {
+    if replica.has_voters() { Lessor::taking_over() } else { Lessor::default() }
 }
 
-impl LogAdapter {
-    /// Whether this node is certainly the head, because its own lease has not run out.
-    pub(super) fn keeps_time(&self, cx: &AdapterContext<'_, Role>) -> bool {
-        let is_sure = match self.member(cx) {
-            Member::Chain(node) => !self.needs_lease() || !node.read_lease_left(cx.now).is_zero(),
-            Member::Consensus(_) => cx.now < self.leads_until,
-        };
-        self.is_head(cx) && is_sure
+impl Leases {
+    pub fn new(replica: &Replica, timer: TickTimer) -> Self {
+        Self {
+            rpcs: HashMap::new(),
+            deferred_rpcs: Vec::new(),
+            lessor: new_lessor(replica),
+            shadows: ShadowLeases::default(),
+            timer,
+        }
+    }
+
+    /// The revocation of this lease was answered or refused.
+    pub fn on_revocation_ended(&mut self, lease: LeaseId) {
+        self.lessor.ended(lease);
     }
 
     /// On the head, lets the lessor follow the log. Any other node forgets the times of leases.
-    pub(super) fn update_lessor(&mut self, cx: &mut AdapterContext<'_, Role>) {
-        if !self.is_head(cx) {
-            self.lessor = new_lessor(self.voting.as_ref());
+    pub fn update_lessor(&mut self, replica: &Replica, requests: &mut Requests, cx: &mut AdapterContext<'_, Role>) {
+        if !replica.is_head(cx) {
+            self.lessor = new_lessor(replica);
             return;
         }
         if let Some(applied) = self.lessor.take_over() {
-            self.request(PendingRequest::Own(applied), Request::Command(Command::LeaseTakeOver), cx);
+            requests.request(replica, PendingRequest::Own(applied), Request::Command(Command::LeaseTakeOver), cx);
         }
-        self.lessor.update(self.member(cx), cx.now);
+        self.lessor.update(replica.member(cx), cx.now);
     }
 
-    /// Revokes leases that have expired. It runs after a batch, so that renewals in the same batch still count.
-    pub(super) fn revoke_expired_leases(&mut self, cx: &mut AdapterContext<'_, Role>) {
+    /// Revokes leases that have expired. It runs after a batch, so that renewals in the same batch still count. `ticked_at` is the
+    /// time of the batch, if it had a tick.
+    pub fn revoke_expired(
+        &mut self,
+        replica: &Replica,
+        requests: &mut Requests,
+        ticked_at: Option<Instant>,
+        cx: &mut AdapterContext<'_, Role>,
+    ) {
         let confirmed = self.lessor.unconfirmed.proven_at.take();
-        let proven_at = if self.keeps_time(cx) { self.ticked.then_some(cx.now) } else { confirmed };
+        let proven_at = if replica.keeps_time(cx) { ticked_at } else { confirmed };
         if let Some(proven_at) = proven_at {
-            let due = self.lessor.due(self.member(cx).machine().view(), proven_at, cx.now);
-            if self.secondary.is_some() {
-                self.request_remaining(due, cx);
-                self.end_shadow_leases(cx);
+            let due = self.lessor.due(replica.member(cx).machine().view(), proven_at, cx.now);
+            if let Some(secondary) = &replica.secondary {
+                self.shadows.request_remaining(due, &secondary.default, &mut self.lessor, cx.now);
+                let gone = self.shadows.take_gone(&mut self.lessor, cx.now);
+                self.revoke(replica, requests, gone, cx);
             } else {
-                self.revoke(due, cx);
+                self.revoke(replica, requests, due, cx);
             }
         }
-        self.ticked = false;
         // Until its keys are counted, the store is slow to delete many of them. It counts some with each tick.
-        let is_counting = self.member(cx).machine().view().is_counting();
+        let is_counting = replica.member(cx).machine().view().is_counting();
         self.timer.set(if is_counting { Some(cx.now) } else { self.lessor.next() });
     }
 
-    pub(super) fn revoke(&mut self, leases: Vec<LeaseId>, cx: &mut AdapterContext<'_, Role>) {
+    fn revoke(
+        &mut self,
+        replica: &Replica,
+        requests: &mut Requests,
+        leases: Vec<LeaseId>,
+        cx: &mut AdapterContext<'_, Role>,
+    ) {
         for id in leases {
-            let command = match self.voting {
-                Some(_) => {
-                    Command::LeaseExpire { id, taken_over_at: self.member(cx).machine().view().leases_taken_over_at() }
-                }
-                None => Command::LeaseRevoke(id),
+            let command = if replica.has_voters() {
+                Command::LeaseExpire { id, taken_over_at: replica.member(cx).machine().view().leases_taken_over_at() }
+            } else {
+                Command::LeaseRevoke(id)
             };
-            self.request(PendingRequest::Revoke(id), Request::Command(command), cx);
+            if requests.request(replica, PendingRequest::Revoke(id), Request::Command(command), cx).is_none() {
+                self.lessor.ended(id);
+            }
         }
     }
 
     /// Tries again to answer the RPCs that named an unknown lease, and sends the answers that are confirmed by now.
-    pub(super) fn answer_deferred_rpcs(&mut self, cx: &mut AdapterContext<'_, Role>) {
+    pub fn answer_deferred_rpcs(
+        &mut self,
+        replica: &Replica,
+        requests: &mut Requests,
+        cx: &mut AdapterContext<'_, Role>,
+    ) {
         for (from, rpc) in std::mem::take(&mut self.deferred_rpcs) {
-            self.on_peer_rpc(from, rpc, cx);
+            self.on_peer_rpc(replica, from, rpc, cx);
         }
-        let is_sure = self.keeps_time(cx);
+        let is_sure = replica.keeps_time(cx);
         let unsure_since = self.lessor.unchecked_since().filter(|_| !is_sure);
         let unconfirmed = &mut self.lessor.unconfirmed;
         let answers = if is_sure { unconfirmed.take_all(cx.now) } else { unconfirmed.take_confirmed(cx.now) };
         if let Some(sender) = unconfirmed.begin(unsure_since, cx.now) {
             // A level never falls, so this command changes nothing. No alarm refuses it.
-            self.request(PendingRequest::Propose(sender.into()), Request::Command(Command::Level(0)), cx);
+            requests.request(replica, PendingRequest::Propose(sender.into()), Request::Command(Command::Level(0)), cx);
         }
         for (id, body) in answers {
-            self.deliver_rpc(PeerRpc { id, body }, NodeId(id.node), cx);
+            self.deliver_rpc(replica, PeerRpc { id, body }, NodeId(id.node), cx);
         }
     }
 
     /// Sends the head's answer, as soon as this node knows that it is the head.
-    fn answer_rpc(&mut self, answer: PeerRpc, cx: &mut AdapterContext<'_, Role>) {
-        if self.keeps_time(cx) {
-            self.deliver_rpc(answer, NodeId(answer.id.node), cx);
+    fn answer_rpc(&mut self, replica: &Replica, answer: PeerRpc, cx: &mut AdapterContext<'_, Role>) {
+        if replica.keeps_time(cx) {
+            self.deliver_rpc(replica, answer, NodeId(answer.id.node), cx);
         } else {
             self.lessor.unconfirmed.add(answer);
         }
     }
 
     /// Hands an RPC to the adapter of a node, which may be this one.
-    fn deliver_rpc(&mut self, rpc: PeerRpc, to: NodeId, cx: &mut AdapterContext<'_, Role>) {
-        if to == self.options.me {
-            self.on_peer_rpc(self.outside(), rpc, cx);
+    fn deliver_rpc(&mut self, replica: &Replica, rpc: PeerRpc, to: NodeId, cx: &mut AdapterContext<'_, Role>) {
+        if to == replica.options.me {
+            self.on_peer_rpc(replica, replica.outside(), rpc, cx);
         } else {
-            self.send_rpc(rpc, to, cx);
+            replica.send_rpc(rpc, to, cx);
         }
     }
 
@@ -146,26 +185,25 @@ impl LogAdapter {
     }
 
     /// Handles a request of another adapter, or its answer. A request that this node cannot answer is deferred, or dropped and sent again.
-    pub(super) fn on_peer_rpc(&mut self, from: Pid, rpc: PeerRpc, cx: &mut AdapterContext<'_, Role>) {
+    pub fn on_peer_rpc(&mut self, replica: &Replica, from: Pid, rpc: PeerRpc, cx: &mut AdapterContext<'_, Role>) {
         let now = cx.now;
         let is_request = matches!(rpc.body, PeerRpcBody::KeepAlive(_) | PeerRpcBody::Remaining(_));
-        if is_request && !self.is_head(cx) {
+        if is_request && !replica.is_head(cx) {
             return;
         }
         match rpc.body {
             PeerRpcBody::KeepAlive(lease) => {
-                let member = self.member(cx);
+                let member = replica.member(cx);
                 let Some(term) = self.lessor.renew(lease, member, now) else { return self.defer_rpc(from, rpc) };
-                self.answer_rpc(PeerRpc { id: rpc.id, body: PeerRpcBody::KeptAlive(term) }, cx);
+                self.answer_rpc(replica, PeerRpc { id: rpc.id, body: PeerRpcBody::KeptAlive(term) }, cx);
             }
             PeerRpcBody::Remaining(lease) => {
-                let member = self.member(cx);
+                let member = replica.member(cx);
                 let Some(time) = self.lessor.time(lease, member, now) else { return self.defer_rpc(from, rpc) };
                 let body = PeerRpcBody::RemainingIs(time);
-                self.answer_rpc(PeerRpc { id: rpc.id, body }, cx);
+                self.answer_rpc(replica, PeerRpc { id: rpc.id, body }, cx);
             }
-            PeerRpcBody::Holds(index, hash) => self.comparison.on_hash(from.node, index, hash),
-            PeerRpcBody::CaughtUp => self.on_newcomer_caught_up(from.node, now),
+            PeerRpcBody::Holds(..) | PeerRpcBody::CaughtUp => {} // not about leases: the adapter hands these to other roles
             PeerRpcBody::KeptAlive(term) => {
                 if let Some(PendingRpc { caller: PeerRpcCaller::KeepAlive(sender), .. }) = self.rpcs.remove(&rpc.id) {
                     let _ = sender.send(Ok(term));
@@ -180,21 +218,27 @@ impl LogAdapter {
     }
 
     /// Asks the adapter of the head, which may be this one.
-    pub(super) fn call_head(&mut self, body: PeerRpcBody, caller: PeerRpcCaller, cx: &mut AdapterContext<'_, Role>) {
-        let id = PeerRpcId { node: self.options.me.0, number: self.token_next };
-        self.token_next += 1;
-        let head = self.head(cx);
+    pub fn call_head(
+        &mut self,
+        replica: &Replica,
+        requests: &mut Requests,
+        body: PeerRpcBody,
+        caller: PeerRpcCaller,
+        cx: &mut AdapterContext<'_, Role>,
+    ) {
+        let id = PeerRpcId { node: replica.options.me.0, number: requests.new_token() };
+        let head = replica.head(cx);
         self.rpcs.insert(id, PendingRpc { body, sent_at: cx.now, sent_to: head, caller });
         if let Some(head) = head {
-            self.deliver_rpc(PeerRpc { id, body }, head, cx);
+            self.deliver_rpc(replica, PeerRpc { id, body }, head, cx);
         } // else `resend_rpcs` sends it when there is a head
     }
 
     /// Sends RPCs again that got no answer in time, or whose head was replaced. A late answer to an earlier attempt still counts.
-    pub(super) fn resend_rpcs(&mut self, cx: &mut AdapterContext<'_, Role>) {
+    pub fn resend_rpcs(&mut self, replica: &Replica, cx: &mut AdapterContext<'_, Role>) {
         let now = cx.now;
         self.rpcs.retain(|_, rpc| !rpc.caller.is_gone());
-        let Some(head) = self.head(cx) else { return };
+        let Some(head) = replica.head(cx) else { return };
         let mut late = Vec::new();
         for (id, rpc) in &mut self.rpcs {
             if now - rpc.sent_at >= RPC_TIMEOUT || rpc.sent_to != Some(head) {
@@ -203,7 +247,7 @@ impl LogAdapter {
             }
         }
         for rpc in late {
-            self.deliver_rpc(rpc, head, cx);
+            self.deliver_rpc(replica, rpc, head, cx);
         }
     }
 }

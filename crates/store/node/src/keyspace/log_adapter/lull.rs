@@ -7,7 +7,8 @@ use std::time::Duration;
 use quorate_model::Instant;
 use quorate_runtime::host::AdapterContext;
 
-use super::{LogAdapter, Role, SMALL_LOG_BYTES};
+use super::checkpoint::order_checkpoint;
+use super::{Checkpoints, Observation, Replica, Role, SMALL_LOG_BYTES};
 
 /// After so long without a new entry, the checkpoint begins. That leaves it three seconds before the keyspace can sleep.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
@@ -30,34 +31,34 @@ enum Step {
 }
 
 impl Lull {
-    pub(super) fn on_cut(&mut self) {
+    pub fn on_cut(&mut self) {
         if self.step == Step::Cut {
             self.step = Step::Done;
         }
     }
-}
 
-impl LogAdapter {
     /// Orders the checkpoint of a lull. The default keyspace never sleeps, and needs none.
-    pub(super) fn checkpoint_in_lull(&mut self, cx: &mut AdapterContext<'_, Role>) {
-        if !self.ticked || self.secondary.is_none() {
+    pub fn checkpoint(&mut self, replica: &Replica, observation: &Observation, cx: &mut AdapterContext<'_, Role>) {
+        if replica.secondary.is_none() {
             return;
         }
-        let standing = self.member(cx).standing();
-        if standing.last != self.lull.last || standing.applied < standing.last || standing.is_joining {
-            self.lull = Lull { last: standing.last, since: cx.now, step: Step::Checkpoint };
+        let standing = replica.member(cx).standing();
+        if standing.last != self.last || standing.applied < standing.last || standing.is_joining {
+            *self = Self { last: standing.last, since: cx.now, step: Step::Checkpoint };
         }
-        let is_due = self.lull.step == Step::Checkpoint && cx.now - self.lull.since >= PAUSE_MIN;
+        let is_due = self.step == Step::Checkpoint && cx.now - self.since >= PAUSE_MIN;
         if !is_due || cx.wal().bytes() <= SMALL_LOG_BYTES || cx.wal().is_short_of_space() {
             return;
         }
-        if standing.applied <= self.stored(cx) || self.order_checkpoint(cx).is_ok() {
-            self.lull.step = Step::Cut;
+        if standing.applied <= replica.stored(cx) || order_checkpoint(replica, observation, cx).is_ok() {
+            self.step = Step::Cut;
         }
     }
 
     /// Whether the checkpoint of a lull is on disk, and the log may be cut.
-    pub(super) fn wants_cut_in_lull(&self, cx: &AdapterContext<'_, Role>) -> bool {
-        self.lull.step == Step::Cut && self.member(cx).standing().last <= self.stored(cx) && self.has_new_checkpoint(cx)
+    pub fn wants_cut(&self, replica: &Replica, checkpoints: &Checkpoints, cx: &AdapterContext<'_, Role>) -> bool {
+        self.step == Step::Cut
+            && replica.member(cx).standing().last <= replica.stored(cx)
+            && checkpoints.has_new_checkpoint(replica, cx)
     }
 }

@@ -5,14 +5,14 @@ use quorate_model::{Machine, NodeId};
 use quorate_runtime::host::AdapterContext;
 use quorate_runtime::wal::Wal;
 
-use super::super::Role;
 use super::super::metrics::{STORE_RUNS_HELP, put_wal_metrics};
-use super::{LogAdapter, Member};
+use super::super::{LoopMetrics, Role};
+use super::{Member, Replica};
 
-impl LogAdapter {
-    pub(super) fn update_metrics(&mut self, cx: &AdapterContext<'_, Role>) {
+impl Replica {
+    pub(super) fn update_metrics(&self, metrics: &mut LoopMetrics, cx: &AdapterContext<'_, Role>) {
         let member = self.member(cx);
-        self.metrics.update(
+        metrics.update(
             cx.now,
             || cx.wal().sync_time(),
             |page| match self.secondary {

@@ -15,14 +15,11 @@ use quorate_runtime::host::AdapterContext;
 use tokio::sync::oneshot;
 
 use super::super::{Message, Refusal, Role, View};
-use super::{LogAdapter, Member, PendingRequest};
+use super::{Member, PendingRequest, Replica, Requests};
 
 /// How long a requested change of the members may take before it is requested again. The client that has the request repeats it until it is
 /// done.
 const MEMBER_CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// How long a checkpoint of new members may take before it is ordered again. A busy store skips checkpoints.
-const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// This node's part in a move.
 #[derive(Default)]
@@ -30,8 +27,6 @@ pub(super) struct Moving {
     /// For a keyspace on one node: the length of the configuration prefix that the member last reported as durable, and whether the joiner
     /// behind the member has everything.
     configured: (u64, bool),
-    /// This node is handing the keyspace over to another node, and accepts no new requests.
-    hands_over: bool,
     /// On a newcomer to a log that is ordered by consensus: a read. Its answer proves that the newcomer has followed the log to its end.
     newcomer_read: Option<oneshot::Receiver<Result<Arc<View>, Refusal>>>,
     /// On the leader: the change of the members that was last requested.
@@ -48,65 +43,49 @@ struct MemberChange {
     requested_at: Instant,
 }
 
-impl LogAdapter {
-    /// Whether this node is handing the keyspace over to another node, and accepts no new requests.
-    pub(super) fn hands_over(&self) -> bool {
-        self.secondary.as_ref().is_some_and(|secondary| secondary.moving.hands_over)
-    }
-
+impl Moving {
     /// The member has made a configuration durable.
-    pub(super) fn on_configuration(&mut self, prefix_len: u64, is_joiner_complete: bool) {
-        if let Some(secondary) = &mut self.secondary {
-            secondary.moving.configured = (prefix_len, is_joiner_complete);
-        }
-    }
-
-    /// Orders a checkpoint after each change of the members that vote. The log has only votes, so without the checkpoint a member that
-    /// starts again would ask the former members what was decided, and they have dropped the keyspace.
-    pub(super) fn checkpoint_new_members(&mut self, cx: &mut AdapterContext<'_, Role>) {
-        let Member::Consensus(member) = self.member(cx) else { return };
-        let since = member.members().since();
-        if since == 0 || since <= self.stored(cx) || cx.wal().is_short_of_space() {
-            return;
-        }
-        let ordered = &mut self.members_checkpoint;
-        if ordered.0 != since || cx.now - ordered.1 >= CHECKPOINT_TIMEOUT {
-            *ordered = (since, cx.now);
-            let _ = self.send_to_member(LocalMessage::Checkpoint, cx); // else it is ordered again
-            self.release_views(cx);
-        }
+    pub fn on_configuration(&mut self, prefix_len: u64, is_joiner_complete: bool) {
+        self.configured = (prefix_len, is_joiner_complete);
     }
 
     /// Takes this node's next step in a move.
-    pub(super) fn advance_move(&mut self, cx: &mut AdapterContext<'_, Role>) {
-        let Some(secondary) = &mut self.secondary else { return };
+    pub fn advance(&mut self, replica: &mut Replica, requests: &mut Requests, cx: &mut AdapterContext<'_, Role>) {
+        let Some(secondary) = &mut replica.secondary else { return };
         let Some(state) = secondary.reporter.state_if_moving() else {
-            secondary.moving.hands_over = false;
+            secondary.hands_over = false;
             return;
         };
-        match self.member(cx) {
-            Member::Consensus(_) => self.advance_voters(&state, cx),
+        match replica.member(cx) {
+            Member::Consensus(_) => self.advance_voters(replica, requests, &state, cx),
             Member::Chain(member) => {
                 let present = member.configuration().clone();
-                self.advance_handover(&state, &present, cx);
+                self.advance_handover(replica, requests, &state, &present, cx);
             }
         }
     }
 
     /// For a keyspace on one node: hands it over, or takes it over.
-    fn advance_handover(&mut self, state: &State, present: &Configuration, cx: &mut AdapterContext<'_, Role>) {
-        let (me, keyspace) = (self.options.me, self.options.keyspace);
-        let Some(secondary) = self.secondary.as_mut().filter(|secondary| secondary.is_alone) else { return };
-        secondary.moving.hands_over = state.hands_over(keyspace, me);
-        let (configured_len, is_joiner_complete) = secondary.moving.configured;
+    fn advance_handover(
+        &mut self,
+        replica: &mut Replica,
+        requests: &mut Requests,
+        state: &State,
+        present: &Configuration,
+        cx: &mut AdapterContext<'_, Role>,
+    ) {
+        let (me, keyspace) = (replica.options.me, replica.options.keyspace);
+        let Some(secondary) = replica.secondary.as_mut().filter(|secondary| secondary.is_alone) else { return };
+        secondary.hands_over = state.hands_over(keyspace, me);
+        let (configured_len, is_joiner_complete) = self.configured;
         if configured_len != present.prefix_len() {
             // The member reports its configuration to the process that it takes for the swami, whenever it receives one.
-            let _ = self.send_to_member(LocalMessage::Swamis(vec![self.outside()]), cx); // else the next tick tries again
-            return self.configure(present.clone(), cx);
+            let _ = replica.send_to_member(LocalMessage::Swamis(vec![replica.outside()]), cx); // else the next tick tries again
+            return configure(replica, present.clone(), cx);
         }
         match state.pass(keyspace, me, present, is_joiner_complete) {
-            Some(Pass::ActOn(next)) => self.configure(next, cx),
-            Some(Pass::SayWhenIdle(step)) if self.pending.is_empty() => {
+            Some(Pass::ActOn(next)) => configure(replica, next, cx),
+            Some(Pass::SayWhenIdle(step)) if requests.pending_len() == 0 => {
                 secondary.reporter.report(state, step, cx.now);
             }
             Some(Pass::Say(step)) => secondary.reporter.report(state, step, cx.now),
@@ -114,16 +93,17 @@ impl LogAdapter {
         }
     }
 
-    fn configure(&self, next: Configuration, cx: &mut AdapterContext<'_, Role>) {
-        let message = swami::Message::from(membership::Message::Configure(next));
-        let _ = cx.push(self.outside(), self.member_pid(), message); // else the next tick tries again
-    }
-
     /// For a log that is ordered by consensus: on the leader, replaces the members that vote; on a newcomer, reports when it could vote.
-    fn advance_voters(&mut self, state: &State, cx: &mut AdapterContext<'_, Role>) {
-        let (me, keyspace, now) = (self.options.me, self.options.keyspace, cx.now);
+    fn advance_voters(
+        &mut self,
+        replica: &mut Replica,
+        requests: &mut Requests,
+        state: &State,
+        cx: &mut AdapterContext<'_, Role>,
+    ) {
+        let (me, keyspace, now) = (replica.options.me, replica.options.keyspace, cx.now);
         let (Some(founders), Member::Consensus(member)) =
-            (state.keyspaces.get(&keyspace).map(|it| &it.founders), self.member(cx))
+            (state.keyspaces.get(&keyspace).map(|it| &it.founders), replica.member(cx))
         else {
             return;
         };
@@ -131,18 +111,17 @@ impl LogAdapter {
         let (present, since) = (member.members().nodes().to_vec(), member.members().since());
         let may_vote = state.voters(keyspace, |_| true).is_some_and(|voters| voters.contains(&me));
         if state.newcomer(keyspace) == Some(me) && !may_vote {
-            return self.advance_newcomer(state, cx);
+            return self.advance_newcomer(replica, requests, state, cx);
         }
-        if now >= self.leads_until {
+        if now >= replica.leads_until {
             return; // another node may lead, and know more
         }
-        if self.stored(cx) < since {
+        if replica.stored(cx) < since {
             return; // former members drop the keyspace after the report, so the change must be on disk first
         }
-        let (Some(secondary), Some(at)) = (&mut self.secondary, state.moves.get(&keyspace).map(|it| it.at)) else {
+        let (Some(secondary), Some(at)) = (&mut replica.secondary, state.moves.get(&keyspace).map(|it| it.at)) else {
             return;
         };
-        let moving = &mut secondary.moving;
         if present != *founders {
             return secondary.reporter.report(state, Step::Votes(present), now); // the log has decided on these members
         }
@@ -150,7 +129,7 @@ impl LogAdapter {
         if present == voters && !has_come {
             return; // the next member to come or go is not ready
         }
-        if let Some(change) = moving.member_change.filter(|change| change.at == at) {
+        if let Some(change) = self.member_change.filter(|change| change.at == at) {
             if has_come && change.instead_of != since {
                 return secondary.reporter.report(state, Step::Votes(present), now);
             }
@@ -160,31 +139,44 @@ impl LogAdapter {
         }
         // At the end of a move, the leader requests the same members once more. That changes `since`, so all earlier requests come too
         // late.
-        moving.member_change = Some(MemberChange { at, instead_of: since, requested_at: now });
-        let token = self.token_next;
-        self.token_next += 1;
+        self.member_change = Some(MemberChange { at, instead_of: since, requested_at: now });
+        let token = requests.new_token();
         // The client may repeat this request until other nodes lead and have changed the members. `instead_of` makes it fail then.
         let next = log::NextMembers { nodes: voters, instead_of: Some(since) };
         let request = Message::Local(LocalMessage::Ask { token, request: Request::Members(next) });
-        if cx.push(self.outside(), Pid::client(me.0, keyspace), request).is_err()
-            && let Some(secondary) = &mut self.secondary
-        {
-            secondary.moving.member_change = None; // the next tick tries again
+        if cx.push(replica.outside(), Pid::client(me.0, keyspace), request).is_err() {
+            self.member_change = None; // the next tick tries again
         }
     }
 
     /// On a newcomer, sends a read. When it is answered, this node has everything that was decided before the read.
-    fn advance_newcomer(&mut self, state: &State, cx: &mut AdapterContext<'_, Role>) {
-        let (me, now) = (self.options.me, cx.now);
-        let Some(secondary) = &mut self.secondary else { return };
-        match secondary.moving.newcomer_read.as_mut().map(oneshot::Receiver::try_recv) {
+    fn advance_newcomer(
+        &mut self,
+        replica: &mut Replica,
+        requests: &mut Requests,
+        state: &State,
+        cx: &mut AdapterContext<'_, Role>,
+    ) {
+        let (me, now) = (replica.options.me, cx.now);
+        let Some(secondary) = &mut replica.secondary else { return };
+        match self.newcomer_read.as_mut().map(oneshot::Receiver::try_recv) {
             Some(Err(oneshot::error::TryRecvError::Empty)) => {}
             Some(Ok(Ok(_))) => secondary.reporter.report(state, Step::Holds(me), now),
             None | Some(_) => {
                 let (sender, answer) = oneshot::channel();
-                secondary.moving.newcomer_read = Some(answer);
-                self.request(PendingRequest::Read(vec![sender.into()]), Request::Query(Query::default()), cx);
+                self.newcomer_read = Some(answer);
+                requests.request(
+                    replica,
+                    PendingRequest::Read(vec![sender.into()]),
+                    Request::Query(Query::default()),
+                    cx,
+                );
             }
         }
     }
+}
+
+fn configure(replica: &Replica, next: Configuration, cx: &mut AdapterContext<'_, Role>) {
+    let message = swami::Message::from(membership::Message::Configure(next));
+    let _ = cx.push(replica.outside(), replica.member_pid(), message); // else the next tick tries again
 }

@@ -5,7 +5,7 @@ use quorate_kv::{Alarm, AlarmKind};
 use quorate_model::NodeId;
 use quorate_runtime::host::AdapterContext;
 
-use super::{LogAdapter, Member, Role};
+use super::{CatchUp, Member, Replica, Role};
 
 /// What the loop has seen last. It knows no alarms and no leader at first, so that a keyspace that starts or wakes up reports no change.
 #[derive(Default)]
@@ -16,41 +16,35 @@ pub(super) struct Noticed {
     leader: Option<NodeId>,
 }
 
-impl LogAdapter {
-    /// A notice about this node's part in the keyspace. `what` follows the node's name.
-    pub(super) fn notice(&self, kind: Kind, what: &str) -> Notice {
-        let me = self.options.me.0;
-        Notice::new(kind, format!("node {me} {what}")).node(me).keyspace(&self.options.name)
-    }
-
+impl Noticed {
     /// Records that this node has taken the lead from another one. The `_system` log decides on the heads of chains.
-    pub(super) fn notice_leader(&mut self, cx: &AdapterContext<'_, Role>) {
-        let (Member::Consensus(_), Some(leader)) = (self.member(cx), self.head(cx)) else { return };
-        if let Some(earlier) = self.noticed.leader.replace(leader)
+    pub fn notice_leader(&mut self, replica: &Replica, cx: &AdapterContext<'_, Role>) {
+        let (Member::Consensus(_), Some(leader)) = (replica.member(cx), replica.head(cx)) else { return };
+        if let Some(earlier) = self.leader.replace(leader)
             && earlier != leader
-            && leader == self.options.me
+            && leader == replica.options.me
         {
             let reason = format!("node {} fell silent or gave up the lead, and a majority agreed", earlier.0);
-            self.notice(Kind::LeaderChanged, &format!("leads {}", self.options.name)).because(reason).record();
+            replica.notice(Kind::LeaderChanged, &format!("leads {}", replica.options.name)).because(reason).record();
         }
     }
 
     /// On the head, records the alarms that were raised or lowered.
-    pub(super) fn notice_alarms(&mut self, cx: &AdapterContext<'_, Role>) {
-        if !self.catch_up.is_done() {
+    pub fn notice_alarms(&mut self, replica: &Replica, catch_up: &CatchUp, cx: &AdapterContext<'_, Role>) {
+        if !catch_up.is_done() {
             return; // the log may be replaying alarms of long ago
         }
-        let member = self.member(cx);
+        let member = replica.member(cx);
         let applied = member.standing().applied;
-        if std::mem::replace(&mut self.noticed.alarms_at, applied) == applied {
+        if std::mem::replace(&mut self.alarms_at, applied) == applied {
             return;
         }
         let store = member.machine();
         let view = store.view();
-        let quota_bytes = self.decisions().quota_bytes(self.options.keyspace).unwrap_or(store.quota_bytes());
+        let quota_bytes = replica.decisions().quota_bytes(replica.options.keyspace).unwrap_or(store.quota_bytes());
         let alarms = view.alarms();
-        let Some(before) = self.noticed.alarms.replace(alarms.clone()).filter(|_| self.is_head(cx)) else { return };
-        let name = &self.options.name;
+        let Some(before) = self.alarms.replace(alarms.clone()).filter(|_| replica.is_head(cx)) else { return };
+        let name = &replica.options.name;
         for alarm in alarms.iter().filter(|alarm| !before.contains(alarm)) {
             let reason = match alarm.kind {
                 AlarmKind::NoSpace if quota_bytes == 0 => "a client raised it".to_owned(),

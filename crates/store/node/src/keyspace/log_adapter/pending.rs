@@ -1,15 +1,18 @@
 //! The requests that the adapter has passed to the node's client process, and that wait for their answers.
 
+use std::collections::{BTreeSet, HashMap};
+
 use quorate_kv::{Answer, Command, LeaseId, Query};
 use quorate_model::Pid;
 use quorate_protocols::chain::Request;
 use quorate_protocols::operation::LocalMessage;
+use quorate_runtime::clock;
 use quorate_runtime::host::{AdapterContext, Busy};
 use tokio::sync::oneshot;
 
 use super::super::{Message, Refusal, ReplyTo, Role, View};
-use super::LogAdapter;
 use super::shared_reads::{Reader, answer_readers};
+use super::{Replica, SystemAdapter};
 
 /// A request that waits for its answer: who or what it was sent for.
 pub(super) enum PendingRequest {
@@ -48,22 +51,70 @@ pub(super) enum Chore {
     Comparison,
 }
 
-impl LogAdapter {
+/// See the module.
+pub(super) struct Requests {
+    pending: HashMap<u64, PendingRequest>,
+    /// The chores that are in flight.
+    chores: BTreeSet<Chore>,
+    token_next: u64,
+}
+
+impl Requests {
+    pub fn new() -> Self {
+        // RPCs of an earlier epoch may still be answered, so no token is ever used twice.
+        Self { pending: HashMap::new(), chores: BTreeSet::new(), token_next: clock::wall_ms() << 20 }
+    }
+
+    /// A number that no other request or RPC of this node has.
+    pub fn new_token(&mut self) -> u64 {
+        let token = self.token_next;
+        self.token_next += 1;
+        token
+    }
+
+    /// How many requests wait for their answers.
+    pub fn pending_len(&self) -> usize {
+        self.pending.len()
+    }
+
+    /// The request with this token, while it waits.
+    pub fn get_mut(&mut self, token: u64) -> Option<&mut PendingRequest> {
+        self.pending.get_mut(&token)
+    }
+
+    /// Ends the wait of the request with this token, and returns it.
+    pub fn take(&mut self, token: u64) -> Option<PendingRequest> {
+        self.pending.remove(&token)
+    }
+
+    pub fn is_in_flight(&self, chore: Chore) -> bool {
+        self.chores.contains(&chore)
+    }
+
+    /// Notes that a chore is in flight. Returns false if it was so already.
+    pub fn begin(&mut self, chore: Chore) -> bool {
+        self.chores.insert(chore)
+    }
+
+    pub fn end(&mut self, chore: Chore) {
+        self.chores.remove(&chore);
+    }
+
     /// Returns the request's token, unless it is refused at once.
-    pub(super) fn request(
+    pub fn request(
         &mut self,
+        replica: &Replica,
         pending: PendingRequest,
         request: Request<Command, Query>,
         cx: &mut AdapterContext<'_, Role>,
     ) -> Option<u64> {
-        if self.withholds(&pending) || (pending.is_of_client() && self.is_spare(cx)) {
+        if withholds(replica, &pending) || (pending.is_of_client() && replica.is_spare(cx)) {
             self.refuse(pending, Refusal::NotMember);
             return None;
         }
-        let token = self.token_next;
-        self.token_next += 1;
-        let client = Pid::client(self.options.me.0, self.options.keyspace);
-        if cx.push(self.outside(), client, Message::Local(LocalMessage::Ask { token, request })) == Err(Busy) {
+        let token = self.new_token();
+        let client = Pid::client(replica.options.me.0, replica.options.keyspace);
+        if cx.push(replica.outside(), client, Message::Local(LocalMessage::Ask { token, request })) == Err(Busy) {
             self.refuse(pending, Refusal::Busy);
             return None;
         }
@@ -72,27 +123,28 @@ impl LogAdapter {
     }
 
     /// Proposes the command of a chore.
-    pub(super) fn order(&mut self, chore: Chore, command: Command, cx: &mut AdapterContext<'_, Role>) {
+    pub fn order(&mut self, replica: &Replica, chore: Chore, command: Command, cx: &mut AdapterContext<'_, Role>) {
         self.chores.insert(chore);
-        self.request(PendingRequest::Chore(chore), Request::Command(command), cx);
+        self.request(replica, PendingRequest::Chore(chore), Request::Command(command), cx);
     }
 
     /// Ends a request that gets no answer.
-    pub(super) fn refuse(&mut self, pending: PendingRequest, refusal: Refusal) {
+    pub fn refuse(&mut self, pending: PendingRequest, refusal: Refusal) {
         match pending {
             PendingRequest::Propose(sender) => drop(sender.send(Err(refusal))),
             PendingRequest::Read(readers) => answer_readers(readers, &Err(refusal)),
             PendingRequest::Peek(sender) => drop(sender.send(Err(refusal))),
-            PendingRequest::Revoke(lease) => self.lessor.ended(lease),
-            PendingRequest::Chore(chore) => _ = self.chores.remove(&chore),
-            PendingRequest::Corrupt(_) => _ = self.chores.remove(&Chore::Alarm),
+            PendingRequest::Revoke(_) => {} // the caller tells the lessor
+            PendingRequest::Chore(chore) => self.end(chore),
+            PendingRequest::Corrupt(_) => self.end(Chore::Alarm),
             PendingRequest::Own(sender) => drop(sender),
         }
     }
+}
 
-    pub(super) fn on_refused(&mut self, token: u64, refusal: Refusal) {
-        if let Some(pending) = self.pending.remove(&token) {
-            self.refuse(pending, refusal);
-        }
-    }
+/// Whether the node refuses a request although its member might answer: another node is about to have the keyspace, or too few
+/// founders have agreed on the cluster.
+fn withholds(replica: &Replica, pending: &PendingRequest) -> bool {
+    (pending.is_of_client() && replica.hands_over())
+        || replica.system.as_ref().is_some_and(SystemAdapter::awaits_founders)
 }

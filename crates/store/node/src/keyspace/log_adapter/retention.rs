@@ -11,7 +11,7 @@ use quorate_kv::Command;
 use quorate_model::Instant;
 use quorate_runtime::host::AdapterContext;
 
-use super::{Chore, LogAdapter, Role};
+use super::{Chore, Replica, Requests, Role};
 
 /// The largest number of marks. An id may be remembered for longer than the term, by the term divided by this number.
 const MARKS_LEN_MAX: u32 = 32;
@@ -52,18 +52,21 @@ impl Retention {
         }
         None
     }
-}
 
-impl LogAdapter {
     /// On the head, orders the members to forget ids that have expired.
-    pub(super) fn forget_operation_ids(&mut self, cx: &mut AdapterContext<'_, Role>) {
-        if !self.ticked || self.chores.contains(&Chore::Forget) || !self.catch_up.is_done() || !self.is_head(cx) {
+    pub fn forget_operation_ids(
+        &mut self,
+        replica: &Replica,
+        requests: &mut Requests,
+        cx: &mut AdapterContext<'_, Role>,
+    ) {
+        if requests.is_in_flight(Chore::Forget) || !replica.is_head(cx) {
             return;
         }
-        let view = self.member(cx).machine().view();
-        self.retention.mark(view.remembered().newest, cx.now);
-        if let Some(up_to) = self.retention.expired(cx.now, |number| view.remembers_up_to(number)) {
-            self.order(Chore::Forget, Command::Forget(up_to), cx);
+        let view = replica.member(cx).machine().view();
+        self.mark(view.remembered().newest, cx.now);
+        if let Some(up_to) = self.expired(cx.now, |number| view.remembers_up_to(number)) {
+            requests.order(replica, Chore::Forget, Command::Forget(up_to), cx);
         }
     }
 }

@@ -1,9 +1,6 @@
 //! Follows the settings that the cluster has decided on for this keyspace. Where it has none, the adapter's options count, which are from
 //! this node's file.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use quorate_control::cluster::SYSTEM_KEYSPACE;
 use quorate_control::settings::{Setting, Value};
 use quorate_control::swami::{self, State};
@@ -12,70 +9,61 @@ use quorate_protocols::chain::NodeOptions;
 use quorate_protocols::operation::LocalMessage;
 use quorate_runtime::host::AdapterContext;
 
-use super::{LogAdapter, Member, Role};
-use crate::config::AutoCompaction;
+use super::{Member, Replica, Role};
 
-impl LogAdapter {
-    /// The newest decisions of the cluster.
-    pub(super) fn decisions(&self) -> Arc<State> {
-        match (&self.system, &self.secondary) {
-            (Some(system), _) => system.published(),
-            (None, Some(secondary)) => secondary.reporter.state(),
-            (None, None) => Arc::default(),
-        }
-    }
+/// Keeps the options of this loop's members up to date.
+#[derive(Default)]
+pub(super) struct Tuning {
+    /// How many bytes of applied entries the member was last told to keep.
+    told_kept_bytes: usize,
+}
 
-    /// Puts the newest settings into force.
-    pub(super) fn follow_settings(&mut self, cx: &mut AdapterContext<'_, Role>) {
-        let (state, own) = (self.decisions(), &self.options);
-        let value = |setting| state.setting(own.keyspace, setting);
-        let time = |setting| value(setting).and_then(Value::time);
-        self.retention.term = time(Setting::IdempotencyTtl).unwrap_or(own.bounds.idempotency_ttl());
-        self.compactor.set_rule(value(Setting::AutoCompaction).map_or(own.auto_compaction, AutoCompaction::of));
-        self.comparison.set_interval(time(Setting::Compare).unwrap_or(Duration::from_millis(own.bounds.compare_ms)));
-        self.tune_consensus(&state, cx);
-        self.limit_kept_log(&state, cx);
-        let kept_bytes = self.options.memory.kept_bytes();
-        if kept_bytes != self.told_kept_bytes && self.send_to_member(LocalMessage::Keep(kept_bytes), cx).is_ok() {
+impl Tuning {
+    /// Tells the members of this loop the settings in `state`.
+    pub fn follow_settings(&mut self, replica: &Replica, state: &State, cx: &mut AdapterContext<'_, Role>) {
+        tune_consensus(replica, state, cx);
+        limit_kept_log(replica, state, cx);
+        let kept_bytes = replica.options.memory.kept_bytes();
+        if kept_bytes != self.told_kept_bytes && replica.send_to_member(LocalMessage::Keep(kept_bytes), cx).is_ok() {
             self.told_kept_bytes = kept_bytes; // else the next tick tries again
         }
     }
+}
 
-    /// Tells this loop's member of a chain how much of its log to keep for a node that has left: nothing if the chain misses no node, as
-    /// after a move, and else its share of what all chains of this node may keep.
-    fn limit_kept_log(&self, state: &State, cx: &mut AdapterContext<'_, Role>) {
-        let Member::Chain(member) = self.member(cx) else { return };
-        let (Some(kept), Some(own)) = (member.kept_for_absent(), state.chains.get(&self.options.keyspace)) else {
-            return;
-        };
-        let is_short = |chain: &swami::Chain| chain.configuration.members().len() < chain.wanted_len as usize;
-        let short =
-            state.chains.values().filter(|chain| is_short(chain) && chain.configuration.is_member(self.options.me));
-        let all = self.options.memory.all_kept_for_absent_bytes();
-        let share = (all / short.count().max(1)).min(NodeOptions::default().absent_weight_max);
-        let is_state_old = own.configuration.prefix_len() < member.configuration().prefix_len();
-        let wanted = if is_short(own) || is_state_old { share } else { 0 };
-        if kept != wanted {
-            let _ = self.send_to_member(LocalMessage::KeepForAbsent(wanted), cx); // else the next tick tries again
-        }
+/// Tells this loop's member of a chain how much of its log to keep for a node that has left: nothing if the chain misses no node, as
+/// after a move, and else its share of what all chains of this node may keep.
+fn limit_kept_log(replica: &Replica, state: &State, cx: &mut AdapterContext<'_, Role>) {
+    let Member::Chain(member) = replica.member(cx) else { return };
+    let (Some(kept), Some(own)) = (member.kept_for_absent(), state.chains.get(&replica.options.keyspace)) else {
+        return;
+    };
+    let is_short = |chain: &swami::Chain| chain.configuration.members().len() < chain.wanted_len as usize;
+    let short =
+        state.chains.values().filter(|chain| is_short(chain) && chain.configuration.is_member(replica.options.me));
+    let all = replica.options.memory.all_kept_for_absent_bytes();
+    let share = (all / short.count().max(1)).min(NodeOptions::default().absent_weight_max);
+    let is_state_old = own.configuration.prefix_len() < member.configuration().prefix_len();
+    let wanted = if is_short(own) || is_state_old { share } else { 0 };
+    if kept != wanted {
+        let _ = replica.send_to_member(LocalMessage::KeepForAbsent(wanted), cx); // else the next tick tries again
     }
+}
 
-    /// Tells this loop's member of a Paxos log its options, if they have changed. If a message cannot leave, the next tick tries again.
-    fn tune_consensus(&self, state: &State, cx: &mut AdapterContext<'_, Role>) {
-        let own = &self.options;
-        let patience_min = state.settings.failover_min().unwrap_or(own.bounds.failover_min());
-        let decided = state.setting(own.keyspace, Setting::ReadRounds);
-        let read_rounds = decided.map_or(own.bounds.read_rounds, |value| value == Value::Switch(true));
-        if let Member::Consensus(member) = self.member(cx)
-            && (member.options().read_rounds, member.options().patience_min) != (read_rounds, patience_min)
-        {
-            let _ = self.send_to_member(LocalMessage::Tune { read_rounds, patience_min }, cx);
-        }
-        let system = Pid::consensus(own.me.0, SYSTEM_KEYSPACE);
-        let member = cx.process(system).and_then(Role::system).and_then(swami::Role::log);
-        if self.system.is_some() && member.is_some_and(|member| member.options().patience_min != patience_min) {
-            let tune = LocalMessage::Tune { read_rounds: false, patience_min };
-            let _ = cx.push(self.outside(), system, swami::Message::from(tune));
-        }
+/// Tells this loop's member of a Paxos log its options, if they have changed. If a message cannot leave, the next tick tries again.
+fn tune_consensus(replica: &Replica, state: &State, cx: &mut AdapterContext<'_, Role>) {
+    let own = &replica.options;
+    let patience_min = state.settings.failover_min().unwrap_or(own.bounds.failover_min());
+    let decided = state.setting(own.keyspace, Setting::ReadRounds);
+    let read_rounds = decided.map_or(own.bounds.read_rounds, |value| value == Value::Switch(true));
+    if let Member::Consensus(member) = replica.member(cx)
+        && (member.options().read_rounds, member.options().patience_min) != (read_rounds, patience_min)
+    {
+        let _ = replica.send_to_member(LocalMessage::Tune { read_rounds, patience_min }, cx);
+    }
+    let system = Pid::consensus(own.me.0, SYSTEM_KEYSPACE);
+    let member = cx.process(system).and_then(Role::system).and_then(swami::Role::log);
+    if replica.system.is_some() && member.is_some_and(|member| member.options().patience_min != patience_min) {
+        let tune = LocalMessage::Tune { read_rounds: false, patience_min };
+        let _ = cx.push(replica.outside(), system, swami::Message::from(tune));
     }
 }

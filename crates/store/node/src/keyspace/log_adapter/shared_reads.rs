@@ -13,7 +13,7 @@ use quorate_runtime::host::AdapterContext;
 use quorate_runtime::recorder;
 
 use super::super::{Refusal, ReplyTo, Role, View};
-use super::{LogAdapter, PendingRequest};
+use super::{PendingRequest, Replica, Requests};
 
 /// How many reads share one question.
 const READERS_MAX: usize = 64;
@@ -23,20 +23,40 @@ const PENDING_LEN_MAX: usize = 1_024;
 /// The caller of a linearizable read.
 pub(super) type Reader = ReplyTo<Result<Arc<View>, Refusal>>;
 
-impl LogAdapter {
-    pub(super) fn on_read(&mut self, spans: Vec<Span>, reader: Reader, cx: &mut AdapterContext<'_, Role>) {
+/// See the module.
+#[derive(Default)]
+pub(super) struct SharedReads {
+    /// The token of the read that further reads of this batch may join.
+    joinable: Option<u64>,
+}
+
+impl SharedReads {
+    pub fn on_read(
+        &mut self,
+        replica: &Replica,
+        requests: &mut Requests,
+        spans: Vec<Span>,
+        reader: Reader,
+        cx: &mut AdapterContext<'_, Role>,
+    ) {
         // A live trace shows the way of each request by itself.
-        let may_share = spans.iter().any(Span::is_all) && self.pending.len() < PENDING_LEN_MAX && !recorder::is_on();
-        let shared = self.shared_read.filter(|_| may_share).and_then(|token| self.pending.get_mut(&token));
+        let may_share =
+            spans.iter().any(Span::is_all) && requests.pending_len() < PENDING_LEN_MAX && !recorder::is_on();
+        let shared = self.joinable.filter(|_| may_share).and_then(|token| requests.get_mut(token));
         if let Some(PendingRequest::Read(readers)) = shared
             && readers.len() < READERS_MAX
         {
             return readers.push(reader);
         }
-        let token = self.request(PendingRequest::Read(vec![reader]), Request::Query(Query(spans)), cx);
+        let token = requests.request(replica, PendingRequest::Read(vec![reader]), Request::Query(Query(spans)), cx);
         if may_share {
-            self.shared_read = token;
+            self.joinable = token;
         }
+    }
+
+    /// Closes the question of this batch to further reads: step (2) of the argument.
+    pub fn after_batch(&mut self) {
+        self.joinable = None;
     }
 }
 

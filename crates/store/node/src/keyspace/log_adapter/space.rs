@@ -10,7 +10,7 @@ use quorate_model::Instant;
 use quorate_protocols::operation::LocalMessage;
 use quorate_runtime::host::AdapterContext;
 
-use super::{LogAdapter, Role};
+use super::{Observation, Replica, Role};
 
 /// How many checkpoints it takes to release all merged files.
 const RELEASES: u8 = 3;
@@ -42,24 +42,20 @@ impl Space {
         }
         self.held_bytes - bytes >= worth_bytes
     }
-}
 
-impl LogAdapter {
     /// Orders a checkpoint if that frees disk space.
-    pub(super) fn checkpoint_for_space(&mut self, cx: &mut AdapterContext<'_, Role>) {
-        if !self.ticked {
-            return;
-        }
-        if self.options.store.has_outdated_runs() && self.member(cx).machine().table().checkpoints_waiting() == 0 {
-            self.space.releases_left = RELEASES;
-        }
-        let bytes = self.member(cx).machine().view().bytes_in_use();
-        let worth = self.options.bounds.checkpoint_growth_bytes(self.options.me);
-        if self.space.is_due(bytes, worth, self.options.store.reclaimed(), cx.now)
-            && self.send_to_member(LocalMessage::Checkpoint, cx).is_ok()
+    pub fn checkpoint(&mut self, replica: &Replica, observation: &Observation, cx: &mut AdapterContext<'_, Role>) {
+        if replica.options.store.has_outdated_runs() && replica.member(cx).machine().table().checkpoints_waiting() == 0
         {
-            self.space.held_bytes = bytes;
-            self.release_views(cx);
+            self.releases_left = RELEASES;
+        }
+        let bytes = replica.member(cx).machine().view().bytes_in_use();
+        let worth = replica.options.bounds.checkpoint_growth_bytes(replica.options.me);
+        if self.is_due(bytes, worth, replica.options.store.reclaimed(), cx.now)
+            && replica.send_to_member(LocalMessage::Checkpoint, cx).is_ok()
+        {
+            self.held_bytes = bytes;
+            observation.release_views(replica, cx);
         }
     }
 }

@@ -20,8 +20,8 @@ use quorate_runtime::host::AdapterContext;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::super::peer_rpc::{PeerRpc, PeerRpcBody, PeerRpcId};
-use super::super::{Kv, Message, Refusal, Role, Status};
-use super::{LogAdapter, Member, PendingRequest, Standing};
+use super::super::{Kv, Message, Refusal, Role};
+use super::{Member, PendingRequest, Replica, Requests};
 
 /// How often a newcomer reads, and says that it has caught up.
 const READ_INTERVAL: Duration = Duration::from_millis(250);
@@ -31,8 +31,6 @@ const CAUGHT_UP_FOR: Duration = Duration::from_secs(1);
 /// See the module.
 #[derive(Default)]
 pub(super) struct Voting {
-    /// What the `_system` log has recorded, as of the last tick; `None` before the founding.
-    recorded: Option<Voters>,
     /// The last leader that this node knew.
     leader: Option<NodeId>,
     /// On a newcomer: its read, and when it takes its next step.
@@ -47,144 +45,131 @@ pub(super) struct Voting {
     noticed_since: u64,
 }
 
-impl LogAdapter {
-    /// Whether this node is a spare of a default keyspace by consensus. A node that was away may not know from the keyspace's own log that
-    /// it has left, so both logs must call it a voter.
-    pub(super) fn is_spare(&self, cx: &AdapterContext<'_, Role>) -> bool {
-        let (Some(voting), Member::Consensus(member)) = (&self.voting, self.member(cx)) else { return false };
-        let me = self.options.me;
-        !member.members().contains(me) || voting.recorded.as_ref().is_some_and(|voters| !voters.nodes.contains(&me))
-    }
-
-    /// The state of this node's member of the log.
-    pub(super) fn standing(&self, cx: &AdapterContext<'_, Role>) -> Standing {
-        let standing = self.member(cx).standing();
-        Standing { has_place: standing.has_place && !self.is_spare(cx), ..standing }
-    }
-
-    /// The leader that the `_system` log has recorded, if that is another node. A spare hears from no leader itself.
-    pub(super) fn recorded_leader(&self) -> Option<NodeId> {
-        self.voting.as_ref()?.recorded.as_ref()?.leader.filter(|leader| *leader != self.options.me)
-    }
-
-    /// `status`, with what the member of a default keyspace by consensus cannot know itself.
-    pub(super) fn with_vote(&self, status: Status, cx: &AdapterContext<'_, Role>) -> Status {
-        if self.voting.is_none() {
-            return status;
-        }
-        let has_part = !self.is_spare(cx);
-        let head = self.head(cx).map_or(0, |head| head.0.into());
-        Status { head, configuration: self.signals.term(), serving: status.serving && has_part, has_part, ..status }
-    }
-
-    /// After each batch: follows the leader and its term, and remembers since when this node has heard from no leader.
-    pub(super) fn track_leader(&mut self, cx: &AdapterContext<'_, Role>) {
-        let (Some(_), Member::Consensus(member)) = (&self.voting, self.member(cx)) else { return };
-        let (leader, is_spare) = (self.head(cx), self.is_spare(cx));
-        let is_led = is_spare || member.has_granted(cx.now);
-        self.leaseless_since = if is_led { None } else { self.leaseless_since.or(Some(cx.now)) };
+impl Voting {
+    /// After each batch: follows the leader and its term.
+    pub fn follow_leader(&mut self, replica: &Replica, cx: &AdapterContext<'_, Role>) {
+        let Member::Consensus(member) = replica.member(cx) else { return };
+        let (leader, is_spare) = (replica.head(cx), replica.is_spare(cx));
         // A candidate that is cut off counts its ballots up. Clients would leave all other nodes for their lower term.
         if leader.is_some() && !is_spare {
-            self.signals.on_configuration(member.status().promised.counter);
+            replica.signals.on_configuration(member.status().promised.counter);
         }
-        if let (Some(voting), Some(leader)) = (&mut self.voting, leader)
-            && voting.leader.replace(leader) != Some(leader)
+        if let Some(leader) = leader
+            && self.leader.replace(leader) != Some(leader)
         {
-            self.signals.on_new_head();
+            replica.signals.on_new_head();
         }
     }
 
     /// Takes this node's next step in the table.
-    pub(super) fn advance_voting(&mut self, cx: &mut AdapterContext<'_, Role>) {
-        let (Some(voting), Some(system)) = (&mut self.voting, &self.system) else { return };
-        voting.recorded.clone_from(&system.published().voters);
-        voting.caught_up_at.retain(|_, at| cx.now - *at < CAUGHT_UP_FOR);
-        let (Some(recorded), Some(wanted)) = (voting.recorded.clone(), system.members(cx)) else { return };
-        self.signals.on_configuration(recorded.term);
-        if self.keeps_time(cx) {
-            self.lead_voters(&recorded, &wanted, cx);
-        } else if self.is_spare(cx) && wanted.contains(&self.options.me) {
-            self.follow_as_newcomer(&recorded, cx);
+    pub fn advance(&mut self, replica: &mut Replica, requests: &mut Requests, cx: &mut AdapterContext<'_, Role>) {
+        let Some(system) = &replica.system else { return };
+        replica.recorded_voters.clone_from(&system.published().voters);
+        self.caught_up_at.retain(|_, at| cx.now - *at < CAUGHT_UP_FOR);
+        let (Some(recorded), Some(wanted)) = (replica.recorded_voters.clone(), system.members(cx)) else { return };
+        replica.signals.on_configuration(recorded.term);
+        if replica.keeps_time(cx) {
+            self.lead_voters(replica, requests, &recorded, &wanted, cx);
+        } else if replica.is_spare(cx) && wanted.contains(&replica.options.me) {
+            self.follow_as_newcomer(replica, requests, &recorded, cx);
         }
     }
 
     /// A newcomer says that it has followed the log to its end.
-    pub(super) fn on_newcomer_caught_up(&mut self, node: NodeId, now: Instant) {
-        if let Some(voting) = &mut self.voting {
-            voting.caught_up_at.insert(node, now);
-        }
+    pub fn on_newcomer_caught_up(&mut self, node: NodeId, now: Instant) {
+        self.caught_up_at.insert(node, now);
     }
 
-    fn lead_voters(&mut self, recorded: &Voters, wanted: &[NodeId], cx: &mut AdapterContext<'_, Role>) {
-        let (me, Member::Consensus(member)) = (self.options.me, self.member(cx)) else { return };
+    fn lead_voters(
+        &mut self,
+        replica: &mut Replica,
+        requests: &mut Requests,
+        recorded: &Voters,
+        wanted: &[NodeId],
+        cx: &mut AdapterContext<'_, Role>,
+    ) {
+        let (me, Member::Consensus(member)) = (replica.options.me, replica.member(cx)) else { return };
         let (since, nodes) = (member.members().since(), member.members().nodes().to_vec());
-        if self.stored(cx) < since {
+        if replica.stored(cx) < since {
             return; // operators stop a former voter after the report, so the change must be on disk first
         }
         let present = Voters { since, term: member.status().promised.counter, leader: Some(me), nodes };
         if present != *recorded {
-            return self.report_voters(recorded, present, cx);
+            return self.report_voters(replica, recorded, present, cx);
         }
-        let Some(voting) = &mut self.voting else { return };
-        if is_in_flight(&mut voting.change) {
+        if is_in_flight(&mut self.change) {
             return;
         }
-        let has_caught_up = |node| voting.caught_up_at.contains_key(&node);
+        let has_caught_up = |node| self.caught_up_at.contains_key(&node);
         let is_there = |node| member.is_confirmed_by(node);
         let Some(nodes) = swami::next_voters(&present.nodes, wanted, is_there, has_caught_up) else { return };
         let (sender, done) = oneshot::channel();
-        voting.change = Some(done);
+        self.change = Some(done);
         // The client may repeat this request until other nodes lead and have changed the voters. `instead_of` makes it fail then.
         let next = NextMembers { nodes, instead_of: Some(since) };
-        self.request(PendingRequest::Own(sender), Request::Members(next), cx);
+        requests.request(replica, PendingRequest::Own(sender), Request::Members(next), cx);
     }
 
-    fn report_voters(&mut self, recorded: &Voters, present: Voters, cx: &mut AdapterContext<'_, Role>) {
-        let (Some(voting), Some(system)) = (&mut self.voting, &mut self.system) else { return };
-        if is_in_flight(&mut voting.report) {
+    fn report_voters(
+        &mut self,
+        replica: &mut Replica,
+        recorded: &Voters,
+        present: Voters,
+        cx: &mut AdapterContext<'_, Role>,
+    ) {
+        let Some(system) = &mut replica.system else { return };
+        if is_in_flight(&mut self.report) {
             return;
         }
-        if present.nodes != recorded.nodes && voting.noticed_since < present.since {
-            voting.noticed_since = present.since;
+        if present.nodes != recorded.nodes && self.noticed_since < present.since {
+            self.noticed_since = present.since;
             let nodes: Vec<_> = present.nodes.iter().map(|node| node.0.to_string()).collect();
             let message = format!("keyspace {} is on nodes {}", swami::DEFAULT, nodes.join(", "));
             let reason = "its voters follow the members of the `_system` log";
             Notice::new(Kind::KeyspaceMoved, message).keyspace(swami::DEFAULT).because(reason).record();
         }
         let (sender, answer) = oneshot::channel();
-        voting.report = Some(answer);
+        self.report = Some(answer);
         system.on_request(Request::Command(Command::Voters(present)), sender.into(), cx);
     }
 
-    fn follow_as_newcomer(&mut self, recorded: &Voters, cx: &mut AdapterContext<'_, Role>) {
-        let me = self.options.me;
-        let Some(voting) = self.voting.as_mut().filter(|voting| cx.now >= voting.read_due) else { return };
-        voting.read_due = cx.now + READ_INTERVAL;
-        let outcome = voting.read.as_mut().map(oneshot::Receiver::try_recv);
+    fn follow_as_newcomer(
+        &mut self,
+        replica: &Replica,
+        requests: &mut Requests,
+        recorded: &Voters,
+        cx: &mut AdapterContext<'_, Role>,
+    ) {
+        let me = replica.options.me;
+        if cx.now < self.read_due {
+            return;
+        }
+        self.read_due = cx.now + READ_INTERVAL;
+        let outcome = self.read.as_mut().map(oneshot::Receiver::try_recv);
         if outcome == Some(Err(TryRecvError::Empty)) {
-            return self.introduce_member(recorded, cx);
+            return introduce_member(replica, recorded, cx);
         }
         let (sender, read) = oneshot::channel();
-        voting.read = Some(read);
-        self.request(PendingRequest::Own(sender), Request::Query(Query::default()), cx);
+        self.read = Some(read);
+        requests.request(replica, PendingRequest::Own(sender), Request::Query(Query::default()), cx);
         if outcome == Some(Ok(())) {
             let rpc = PeerRpc { id: PeerRpcId { node: me.0, number: 0 }, body: PeerRpcBody::CaughtUp };
             for voter in recorded.nodes.iter().filter(|voter| **voter != me) {
-                self.send_rpc(rpc, *voter, cx);
+                replica.send_rpc(rpc, *voter, cx);
             }
         }
     }
+}
 
-    /// The member of a spare knows the voters of the time when it last followed the log, and all of them may be gone. So the adapter asks
-    /// the leader in its name, and the answer tells the member where the log is.
-    fn introduce_member(&self, recorded: &Voters, cx: &mut AdapterContext<'_, Role>) {
-        let (Member::Consensus(member), Some(leader)) = (self.member(cx), recorded.leader) else { return };
-        let status = member.status();
-        if !member.members().contains(leader) && status.promised.node != leader {
-            let nudge = log::PeerMessage::<Kv>::Nudge { applied: status.applied };
-            // If it is lost, the next step repeats it.
-            let _ = cx.push(self.member_pid(), Pid::consensus(leader.0, 0), Message::Consensus(nudge));
-        }
+/// The member of a spare knows the voters of the time when it last followed the log, and all of them may be gone. So the adapter asks
+/// the leader in its name, and the answer tells the member where the log is.
+fn introduce_member(replica: &Replica, recorded: &Voters, cx: &mut AdapterContext<'_, Role>) {
+    let (Member::Consensus(member), Some(leader)) = (replica.member(cx), recorded.leader) else { return };
+    let status = member.status();
+    if !member.members().contains(leader) && status.promised.node != leader {
+        let nudge = log::PeerMessage::<Kv>::Nudge { applied: status.applied };
+        // If it is lost, the next step repeats it.
+        let _ = cx.push(replica.member_pid(), Pid::consensus(leader.0, 0), Message::Consensus(nudge));
     }
 }
 
