@@ -20,10 +20,10 @@ pub(crate) fn add(
 ) {
     let directory = node.directory.clone();
     node.metrics.also(move |page| {
-        let (directory, roster) = (directory.borrow().clone(), membership.roster());
+        let (directory, known_nodes) = (directory.borrow().clone(), membership.known_nodes());
         // Gossip forgets a node that has been dead for long.
-        let down = roster.down(clock::now());
-        let is_dead = |node| down.contains(&node) || roster.get(node).is_none();
+        let down = known_nodes.down(clock::now());
+        let is_dead = |node| down.contains(&node) || known_nodes.get(node).is_none();
         directory.put_metrics(is_dead, page);
         settings::put_metrics(&directory.state, page);
         membership.put_metrics(page);

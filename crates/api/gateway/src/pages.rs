@@ -273,7 +273,7 @@ async fn why_behind(frontend: &Frontend) -> String {
 
 /// The same, if that is its own affair.
 async fn hindrance(frontend: &Frontend) -> Option<String> {
-    Some(frontend.topology.decided().await.ok()?.hindrance(frontend.cluster.me())?.to_string())
+    Some(frontend.topology.decided().await.ok()?.why_not_serving(frontend.cluster.me())?.to_string())
 }
 
 async fn checked(frontend: &Frontend, checks: &[Check], query: Query<'_>) -> Response<Body> {

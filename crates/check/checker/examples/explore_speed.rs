@@ -2,7 +2,7 @@
 //!
 //! Members of a chain that append and read, one crash of any process, one thread and then as many as there are cores.
 
-use quorate_checker::casts::chain::{ListRequest, Shape, cast};
+use quorate_checker::models::chain::{ListRequest, Shape, cast};
 use quorate_checker::{Alarms, Explorer, Faults};
 
 /// How many states are visited at each try.

@@ -48,7 +48,7 @@
 //!
 //! ```text
 //! protocols
-//! casts
+//! models
 //! explore simulate
 //! cast
 //! linearizable
@@ -57,7 +57,7 @@
 
 pub mod cast;
 #[cfg(not(test))]
-pub mod casts;
+pub mod models;
 pub mod explore;
 mod fingerprint;
 pub mod linearizable;

@@ -2,7 +2,7 @@
 
 use expect_test::{Expect, expect};
 use quorate_checker::Faults;
-use quorate_checker::casts::abd::{AbdRole, Shape, cast};
+use quorate_checker::models::abd::{AbdRole, Shape, cast};
 use quorate_model::Pid;
 use quorate_protocols::abd::{Mutant, Quorums, Request};
 

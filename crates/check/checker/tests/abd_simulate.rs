@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_checker::casts::abd::{
+use quorate_checker::models::abd::{
     AbdRole, Shape, cast, drawn, drawn_losing, drawn_moving, losing_bounds, losing_severity,
 };
 use quorate_checker::simulate::{Bounds, Draw, Geography, Severity};

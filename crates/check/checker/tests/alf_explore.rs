@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use expect_test::{Expect, expect};
-use quorate_checker::casts::alf::{Mutant, Shape, awake, cast};
+use quorate_checker::models::alf::{Mutant, Shape, awake, cast};
 use quorate_checker::{Alarms, Clocks, Explorer, Faults};
 use quorate_protocols::alf::{Mutant as HolderMutant, Terms};
 

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use quorate_checker::casts::alf::{Mutant, Shape, drawn, simulated};
+use quorate_checker::models::alf::{Mutant, Shape, drawn, simulated};
 use quorate_checker::simulate;
 use quorate_checker::simulate::{Draw, Report};
 use quorate_protocols::alf::Mutant as HolderMutant;

@@ -11,8 +11,8 @@
 
 use std::cell::Cell;
 
-use quorate_checker::casts::chain::{ListRequest, Shape, cast};
-use quorate_checker::casts::{Append, Lists, Read};
+use quorate_checker::models::chain::{ListRequest, Shape, cast};
+use quorate_checker::models::{Append, Lists, Read};
 use quorate_checker::cost;
 use quorate_checker::explore::Cost;
 use quorate_protocols::chain::{LocalMessage, Message, Request};

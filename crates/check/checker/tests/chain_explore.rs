@@ -2,8 +2,8 @@
 
 use expect_test::{Expect, expect};
 use quorate_checker::cast::Status;
-use quorate_checker::casts::Lists;
-use quorate_checker::casts::chain::{HOST, ListRequest, ListRole, Shape, cast};
+use quorate_checker::models::Lists;
+use quorate_checker::models::chain::{HOST, ListRequest, ListRole, Shape, cast};
 use quorate_checker::{Cast, Explorer, Faults};
 use quorate_model::Pid;
 use quorate_protocols::chain::{LocalMessage, Message, Mutant, Node, Request};

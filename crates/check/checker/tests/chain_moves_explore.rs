@@ -3,9 +3,9 @@
 
 use expect_test::{Expect, expect};
 use quorate_checker::Faults;
-use quorate_checker::casts::chain::ListRequest;
-use quorate_checker::casts::chain_moves::{Moves, cast};
-use quorate_checker::casts::{self, Lists};
+use quorate_checker::models::chain::ListRequest;
+use quorate_checker::models::chain_moves::{Moves, cast};
+use quorate_checker::models::{self, Lists};
 use quorate_model::{LEVEL_MAX, NodeId, Pid, Process};
 use quorate_protocols::chain::{Change, Entry, Mark, Mutant, Node, OperationId, Record};
 
@@ -181,7 +181,7 @@ fn a_joiner_that_keeps_its_old_log_is_refuted() {
 fn with_history(mut node: Node<Lists>) -> Node<Lists> {
     let operation = |number| OperationId { owner: NodeId(3), epoch: 1, number };
     let entry =
-        |number| Entry { operation: operation(number), done_below: 0, command: casts::Append { key: 0, item: 0 } };
+        |number| Entry { operation: operation(number), done_below: 0, command: models::Append { key: 0, item: 0 } };
     let second = 1 + u64::from(node.sessions().node().0);
     node.replay(Record::Entries { first: 1, entries: [1, second, 4].map(entry).into() });
     node.replay(Record::Committed(Mark { index: 1, operation: operation(1) }));

@@ -6,9 +6,9 @@ mod returns;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_checker::casts::Lists;
-use quorate_checker::casts::chain::ListRequest;
-use quorate_checker::casts::chain_moves::{
+use quorate_checker::models::Lists;
+use quorate_checker::models::chain::ListRequest;
+use quorate_checker::models::chain_moves::{
     DECIDER, LEASE, Lease, Moves, Part, bounds, cast, drawn, drawn_retention, drawn_storage,
 };
 use quorate_checker::simulate::{Bounds, Draw, Drift, Plan, Report, Severity, run};

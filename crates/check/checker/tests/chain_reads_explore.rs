@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use expect_test::{Expect, expect};
-use quorate_checker::casts::Lists;
-use quorate_checker::casts::chain::ListRequest;
-use quorate_checker::casts::chain_moves::{Moves, cast};
+use quorate_checker::models::Lists;
+use quorate_checker::models::chain::ListRequest;
+use quorate_checker::models::chain_moves::{Moves, cast};
 use quorate_checker::{Alarms, Faults};
 use quorate_model::Feature;
 use quorate_model::NodeId;

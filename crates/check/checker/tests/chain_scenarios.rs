@@ -2,8 +2,8 @@
 
 use std::cell::Cell;
 
-use quorate_checker::casts::chain::{Shape, cast};
-use quorate_checker::casts::{Append, Lists, Read};
+use quorate_checker::models::chain::{Shape, cast};
+use quorate_checker::models::{Append, Lists, Read};
 use quorate_model::{Choose, Context, Event, Instant, NodeId, Outbox, Pid, Process};
 use quorate_protocols::chain::{
     Configuration, Fault, LocalMessage, Message, Node, NodeOptions, PeerMessage, Request, Stamp,

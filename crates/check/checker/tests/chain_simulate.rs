@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_checker::casts::{Lists, chain, store};
+use quorate_checker::models::{Lists, chain, store};
 use quorate_checker::simulate;
 use quorate_checker::simulate::{Draw, Severity};
 use quorate_protocols::chain::{Mutant, Node};

@@ -3,9 +3,9 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_checker::casts::Lists;
-use quorate_checker::casts::chain::ListRequest;
-use quorate_checker::casts::cluster::{self, Alter, Shape, drawn, severity};
+use quorate_checker::models::Lists;
+use quorate_checker::models::chain::ListRequest;
+use quorate_checker::models::cluster::{self, Alter, Shape, drawn, severity};
 use quorate_checker::simulate;
 use quorate_checker::simulate::{Draw, Report, Severity};
 use quorate_control::swami::{self, Swami, System};

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorate_checker::casts::Lists;
-use quorate_checker::casts::chain::{ListRequest, Seat as _};
-use quorate_checker::casts::cluster::{self, Alter, Shape};
+use quorate_checker::models::Lists;
+use quorate_checker::models::chain::{ListRequest, Seat as _};
+use quorate_checker::models::cluster::{self, Alter, Shape};
 use quorate_checker::simulate::{self, Bounds, Draw, Drift, Fault, Geography, Plan, Report, Severity, Site, simulate};
 use quorate_control::swami::{self, Swami};
 use quorate_model::Feature;

@@ -4,7 +4,7 @@
 //! may expire before the suspected member learns of it. The claims about false deaths therefore hold however short suspicions are.
 
 use expect_test::{Expect, expect};
-use quorate_checker::casts::gossip::{Mortal, Shape, cast, explored, nobody_is_buried_alive, nobody_is_slandered};
+use quorate_checker::models::gossip::{Mortal, Shape, cast, explored, nobody_is_buried_alive, nobody_is_slandered};
 use quorate_checker::{Faults, View};
 use quorate_model::NodeId;
 use quorate_protocols::gossip::{Member, Mutant, Standing};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_checker::casts::gossip::{alive, profile};
+use quorate_checker::models::gossip::{alive, profile};
 use quorate_checker::simulate::Draw;
 use quorate_model::time::Instant;
 use quorate_model::{Context, Event, NodeId, Outbox, Pid, Process, Wire};

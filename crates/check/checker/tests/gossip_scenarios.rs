@@ -1,6 +1,6 @@
 //! Scenarios of gossip: each script shows one behaviour, step by step.
 
-use quorate_checker::casts::gossip::{Shape, cast};
+use quorate_checker::models::gossip::{Shape, cast};
 use quorate_model::{NodeId, Pid};
 use quorate_protocols::gossip::{LocalMessage, Message};
 

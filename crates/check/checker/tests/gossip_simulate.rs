@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_checker::casts::gossip::{
+use quorate_checker::models::gossip::{
     Mortal, Shape, all_is_known, bounds, cast, drawn, nobody_is_buried_alive, nobody_is_slandered, severity,
     simulated as cast_to_simulate,
 };
@@ -123,7 +123,7 @@ fn broken_members_are_found_by_seeds_too() {
     }
 }
 
-/// These mutants compare rosters only with members that they consider alive. So two halves that consider each other dead stay apart.
+/// These mutants compare member tables only with members that they consider alive. So two halves that consider each other dead stay apart.
 #[test]
 fn members_that_never_contact_dead_members_stay_apart_after_a_partition() {
     let apart = |alter: Alter| {

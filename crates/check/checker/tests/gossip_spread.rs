@@ -52,7 +52,7 @@ fn members_stop_spreading_old_news() {
     );
 }
 
-/// News then spreads only when members compare rosters, which takes much longer.
+/// News then spreads only when members compare member tables, which takes much longer.
 #[test]
 fn members_that_tell_no_rumours_are_refuted() {
     let shape = CrowdShape { alter: |member| member.breaking(Mutant::TellsNothing), ..CrowdShape::new(100, 0) };
@@ -61,7 +61,7 @@ fn members_that_tell_no_rumours_are_refuted() {
 }
 
 #[test]
-fn a_newcomer_learns_a_large_roster_by_datagrams_and_soon_all_know_it() {
+fn a_newcomer_learns_a_large_member_table_by_datagrams_and_soon_all_know_it() {
     for loss_per_mille in [0, 100] {
         let mut crowd = Crowd::new(CrowdShape::new(1_000, loss_per_mille), 3);
         crowd.run_for(Duration::from_secs(3), |_, _| {});

@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_checker::cast::Linking;
-use quorate_checker::casts::Lists;
-use quorate_checker::casts::chain::{ListRequest, Seat as _};
-use quorate_checker::casts::cluster::{self, Alter};
-use quorate_checker::casts::paxos_log::{self, LogRequest};
+use quorate_checker::models::Lists;
+use quorate_checker::models::chain::{ListRequest, Seat as _};
+use quorate_checker::models::cluster::{self, Alter};
+use quorate_checker::models::paxos_log::{self, LogRequest};
 use quorate_checker::simulate::{self, Ailment, Bounds, Course, Draw, Fault, Flaw, Plan, Simulation, Site, simulate};
 use quorate_control::swami::{self, Swami, System, Trouble};
 use quorate_model::Feature;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use expect_test::expect;
-use quorate_checker::casts::jlb::{
+use quorate_checker::models::jlb::{
     self, Amended, Crowd, Message, Proof, Shape, amended, cast, crowd, drawn, mortals, stranded,
 };
 use quorate_checker::simulate::{Bounds, Draw};

@@ -17,8 +17,8 @@
 
 use std::time::Duration;
 
-use quorate_checker::casts::paxos_log::{self, LogRequest, Shape};
-use quorate_checker::casts::paxos_register;
+use quorate_checker::models::paxos_log::{self, LogRequest, Shape};
+use quorate_checker::models::paxos_register;
 use quorate_checker::cost;
 use quorate_checker::explore::Cost;
 use quorate_protocols::paxos::log::Lease;

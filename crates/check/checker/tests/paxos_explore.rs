@@ -2,9 +2,9 @@
 //! and some interleaving shows it.
 
 use expect_test::{Expect, expect};
-use quorate_checker::casts::Lists;
-use quorate_checker::casts::paxos_log::{self, LogRequest, Shape};
-use quorate_checker::casts::paxos_register::{self, RegisterRole};
+use quorate_checker::models::Lists;
+use quorate_checker::models::paxos_log::{self, LogRequest, Shape};
+use quorate_checker::models::paxos_register::{self, RegisterRole};
 use quorate_checker::{Explorer, Faults};
 use quorate_model::Pid;
 use quorate_protocols::paxos::log::{Mutant, Node};

@@ -3,9 +3,9 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use quorate_checker::casts::Lists;
-use quorate_checker::casts::paxos_log::{self, LogRequest, Shape, request};
-use quorate_checker::casts::paxos_register;
+use quorate_checker::models::Lists;
+use quorate_checker::models::paxos_log::{self, LogRequest, Shape, request};
+use quorate_checker::models::paxos_register;
 use quorate_protocols::paxos::log::{Lease, LocalMessage, Message, Mutant};
 use quorate_protocols::paxos::register;
 

@@ -4,8 +4,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_checker::casts::paxos_log::{LogRequest, LogRole, RoleWithStorage, Shape};
-use quorate_checker::casts::{Lists, paxos_log, paxos_register, paxos_store};
+use quorate_checker::models::paxos_log::{LogRequest, LogRole, RoleWithStorage, Shape};
+use quorate_checker::models::{Lists, paxos_log, paxos_register, paxos_store};
 use quorate_checker::simulate::{Draw, Drift, Fault, Plan, Report, Severity, run};
 use quorate_checker::{Cast, Seeds, simulate};
 use quorate_model::{LEVEL_MAX, Pid};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use expect_test::{Expect, expect};
-use quorate_checker::casts::Lists;
+use quorate_checker::models::Lists;
 use quorate_checker::{Alarms, Cast, Clocks, Explorer, Faults, View, explorable};
 use quorate_model::level::LEVEL_MAX;
 use quorate_model::{Context, Event, Instant, NodeId, Pid, Process};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_checker::casts::paxos_log::{self, LogRequest, LogRole, Shape};
-use quorate_checker::casts::{Lists, SIMULATED_DRIFT_PER_MILLION};
+use quorate_checker::models::paxos_log::{self, LogRequest, LogRole, Shape};
+use quorate_checker::models::{Lists, SIMULATED_DRIFT_PER_MILLION};
 use quorate_checker::simulate::{Bounds, Draw, Fault, Geography, Plan, Severity, Simulation, Site, run};
 use quorate_checker::{Cast, View, simulate};
 use quorate_control::swami::{LEASE, PATIENCE_MAX};

@@ -1,7 +1,7 @@
 //! The gossip store in every interleaving of small instances. Each of its rules is broken on purpose, and some interleaving shows it.
 
 use expect_test::{Expect, expect};
-use quorate_checker::casts::push_pull::{Hosted, Shape, TimedRequest, cast, has_converged, has_no_tombstones};
+use quorate_checker::models::push_pull::{Hosted, Shape, TimedRequest, cast, has_converged, has_no_tombstones};
 use quorate_checker::{Alarms, Cast, Faults};
 use quorate_protocols::gossip::push_pull::{Mutant, Replica, Request};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_checker::casts::push_pull::{bounds, drawn, drawn_losable, severity, simulated};
+use quorate_checker::models::push_pull::{bounds, drawn, drawn_losable, severity, simulated};
 use quorate_checker::simulate;
 use quorate_checker::simulate::{Bounds, Draw, Geography, Severity};
 use quorate_protocols::gossip::push_pull::{Mutant, Replica};

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use expect_test::{Expect, expect};
-use quorate_checker::casts::swami::{self, Alter};
-use quorate_checker::casts::swami_role::SwamiRole;
+use quorate_checker::models::swami::{self, Alter};
+use quorate_checker::models::swami_role::SwamiRole;
 use quorate_checker::{Cast, Clocks, Explorer, Faults};
 use quorate_control::swami::Mutant;
 use quorate_protocols::paxos::log::Lease;

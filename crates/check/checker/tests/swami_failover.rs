@@ -11,8 +11,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_checker::casts::swami::{self, Alter, Shape};
-use quorate_checker::casts::swami_role::SwamiRole;
+use quorate_checker::models::swami::{self, Alter, Shape};
+use quorate_checker::models::swami_role::SwamiRole;
 use quorate_checker::simulate::{Bounds, Fault, Plan, Simulation, run};
 use quorate_checker::{Cast, View};
 use quorate_control::swami::{LEASE, Mutant, PATIENCE_MAX};

@@ -3,8 +3,8 @@
 
 use std::ops::Range;
 
-use quorate_checker::casts::swami::{self, Alter, Shape};
-use quorate_checker::casts::swami_node::NodeMutant;
+use quorate_checker::models::swami::{self, Alter, Shape};
+use quorate_checker::models::swami_node::NodeMutant;
 use quorate_checker::simulate::{Draw, Drift, Report, Severity};
 use quorate_checker::{Seeds, simulate};
 use quorate_control::swami::{Mutant, PATIENCE_MAX};

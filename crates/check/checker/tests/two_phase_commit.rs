@@ -1,8 +1,8 @@
 //! Two-phase commit: what it costs, that it is atomic under every fault, that the textbook form blocks, and that the register ends that.
 
 use expect_test::expect;
-use quorate_checker::casts::paxos_log::{self, LogRequest};
-use quorate_checker::casts::two_phase_commit::{CommitRole, Form, Shape, cast, drawn};
+use quorate_checker::models::paxos_log::{self, LogRequest};
+use quorate_checker::models::two_phase_commit::{CommitRole, Form, Shape, cast, drawn};
 use quorate_checker::simulate::Draw;
 use quorate_checker::{Alarms, Faults, cost, simulate};
 use quorate_protocols::two_phase_commit::{Message, Mutant, Vote};

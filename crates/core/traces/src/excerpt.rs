@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_diagram::{Diagram, Kind, Step};
-use quorate_runtime::recorder::{Line, Place};
+use quorate_runtime::recorder::{Line, NodeLine};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -122,7 +122,7 @@ impl Trace {
         let own = Vec::from_iter(self.diagram.steps.iter().filter(|step| self.origin(step).request == serial));
         let mut way = BTreeSet::from_iter(own.iter().map(|step| step.number));
         // For each loop: the first call that it has not replied to, and how many there are.
-        let mut open = BTreeMap::<Place, (usize, usize)>::new();
+        let mut open = BTreeMap::<NodeLine, (usize, usize)>::new();
         let mut spans = Vec::new();
         for step in own {
             let place = self.origin(step).place;

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, HashMap, VecDeque};
 use std::ops::RangeInclusive;
 
-use quorate_runtime::recorder::{Extent, Place, Step, What};
+use quorate_runtime::recorder::{Extent, NodeLine, Step, What};
 
 /// What one node has recorded.
 #[derive(Clone, Debug)]
@@ -31,7 +31,7 @@ pub(crate) struct Merged {
     /// Identifies the step among all.
     pub id: usize,
     /// The `id` and the place of the other end of its message, if that was recorded.
-    pub other_end: Option<(usize, Place)>,
+    pub other_end: Option<(usize, NodeLine)>,
 }
 
 /// When a node has recorded, on the clock of the recording node.
@@ -44,8 +44,8 @@ pub(crate) struct Coverage {
 }
 
 impl Merged {
-    pub fn place(&self) -> Place {
-        Place { node: self.node, line: self.step.line }
+    pub fn place(&self) -> NodeLine {
+        NodeLine { node: self.node, line: self.step.line }
     }
 
     /// The `id` of the send, if this is its receipt.
@@ -117,13 +117,13 @@ fn narrow(offsets: &mut BTreeMap<u32, (i64, i64)>, steps: &[Merged], reference: 
 fn ordered(steps: Vec<Merged>) -> Vec<Merged> {
     let mut order: Vec<Merged> = Vec::with_capacity(steps.len());
     let mut is_taken = vec![false; steps.len()];
-    let mut lines = BTreeMap::<Place, VecDeque<Merged>>::new();
+    let mut lines = BTreeMap::<NodeLine, VecDeque<Merged>>::new();
     for step in steps {
         lines.entry(step.place()).or_default().push_back(step);
     }
     let mut ready: BinaryHeap<_> = lines.iter().map(|(place, line)| Reverse((line[0].at_ns, *place))).collect();
     // The lines whose first step is a receipt, by the send that it waits for.
-    let mut waiting = BTreeMap::<usize, Place>::new();
+    let mut waiting = BTreeMap::<usize, NodeLine>::new();
     let mut unpaired = Vec::new();
     loop {
         let Some(Reverse((_, place))) = ready.pop() else {

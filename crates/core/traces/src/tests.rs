@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_runtime::recorder::{Extent, Line, MessageId, Place, Serial, Step, Text, What};
+use quorate_runtime::recorder::{Extent, Line, MessageId, NodeLine, Serial, Step, Text, What};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
@@ -24,13 +24,13 @@ fn step(at_ns: u64, line: Line, what: What, text: &str) -> Step {
 
 /// Messages overtake each other, and some never arrive. The text of a step is its index.
 fn history(random: &mut ChaCha8Rng) -> Vec<Happened> {
-    let place = |random: &mut ChaCha8Rng| Place {
+    let place = |random: &mut ChaCha8Rng| NodeLine {
         node: random.random_range(1..=3),
         line: Line::Loop(random.random_range(0..2)),
     };
-    let (mut history, mut in_flight) = (Vec::<Happened>::new(), Vec::<(usize, Place, Place)>::new());
+    let (mut history, mut in_flight) = (Vec::<Happened>::new(), Vec::<(usize, NodeLine, NodeLine)>::new());
     for index in 0..STEP_COUNT {
-        let id = |send: usize, from: Place| MessageId::Stamped(from.node, 0, send as u64, 0);
+        let id = |send: usize, from: NodeLine| MessageId::Stamped(from.node, 0, send as u64, 0);
         let (at, what, send) = if !in_flight.is_empty() && random.random_bool(0.55) {
             let (send, from, to) = in_flight.swap_remove(random.random_range(0..in_flight.len()));
             (to, What::Receive(id(send, from), Some(from)), Some(send))
@@ -123,8 +123,8 @@ fn trace_of(nodes: Vec<Vec<Step>>) -> Trace {
     Trace::of(parts.collect(), 1, &BTreeMap::new())
 }
 
-fn of(node: u32) -> Option<Place> {
-    Some(Place { node, line: Line::Loop(0) })
+fn of(node: u32) -> Option<NodeLine> {
+    Some(NodeLine { node, line: Line::Loop(0) })
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn pairs_that_form_a_circle_are_given_up() {
 fn the_way_of_a_request_leaves_out_other_requests_and_what_its_answer_did_not_wait_for() {
     let (own, other) = (Some(Serial(1, 1)), Some(Serial(1, 2)));
     let (call, reply) = (MessageId::Call(Serial(1, 3)), MessageId::Reply(Serial(1, 3)));
-    let gateway = Some(Place { node: 1, line: Line::Gateway });
+    let gateway = Some(NodeLine { node: 1, line: Line::Gateway });
     let [there, back] = [1, 2].map(|node| MessageId::Stamped(node, 0, 7, 0));
     let at = |time: u64, line, what, request| Step { request, ..step(time * 1_000, line, what, "") };
     let first = vec![

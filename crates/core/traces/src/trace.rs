@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use quorate_diagram::{Diagram, Kind, Step};
-use quorate_runtime::recorder::{Line, MessageId, Place, Serial, What};
+use quorate_runtime::recorder::{Line, MessageId, NodeLine, Serial, What};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -31,12 +31,12 @@ pub struct Trace {
 /// Where a step comes from.
 #[derive(Clone, Copy)]
 pub(crate) struct Origin {
-    pub place: Place,
+    pub place: NodeLine,
     pub request: Option<Serial>,
     /// Whether it is a send or a receipt, if the other end of its message was not recorded.
     pub loose_end: Option<Kind>,
     /// The other end of its message.
-    pub peer: Option<Place>,
+    pub peer: Option<NodeLine>,
 }
 
 /// What a trace holds.
@@ -187,18 +187,18 @@ struct Reader {
     running: HashMap<Serial, usize>,
     events: Vec<RecordedEvent>,
     /// When each write began, by its log and its first record.
-    writes: BTreeMap<(Place, u64), u64>,
+    writes: BTreeMap<(NodeLine, u64), u64>,
     /// What members and swamis have told each other: sender, receiver and label.
-    told: HashSet<(Place, Place, String)>,
+    told: HashSet<(NodeLine, NodeLine, String)>,
     /// The ids of the sends that repeat one of these.
     reminders: HashSet<usize>,
 }
 
 impl Reader {
-    fn read(&mut self, merged: &Merged, number: usize, time_us: u64) -> Step<Place> {
+    fn read(&mut self, merged: &Merged, number: usize, time_us: u64) -> Step<NodeLine> {
         let (place, text) = (merged.place(), merged.step.text.to_string());
         let note = |label: String| Step::new(place, Kind::Note, label);
-        let peer = |named: Option<Place>| merged.other_end.map(|(_, place)| place).or(named.map(on_its_loop));
+        let peer = |named: Option<NodeLine>| merged.other_end.map(|(_, place)| place).or(named.map(on_its_loop));
         match &merged.step.what {
             What::Send(_, to) => match peer(*to) {
                 Some(to) => Step::send(place, to, merged.id as u64, text),
@@ -245,7 +245,7 @@ impl Reader {
     }
 
     /// Whether a step is an end of a message between a member and a swami that was sent before. They repeat a configuration all the time.
-    fn is_reminder(&mut self, merged: &Merged, drawn: &Step<Place>) -> bool {
+    fn is_reminder(&mut self, merged: &Merged, drawn: &Step<NodeLine>) -> bool {
         match merged.step.what {
             What::Send(MessageId::Stamped(_, keyspace, ..), Some(to)) => {
                 let has_one_swami = (Line::Loop(keyspace) == SYSTEM) != (to.line == SYSTEM);
@@ -272,11 +272,11 @@ impl Reader {
     }
 }
 
-fn on_its_loop(place: Place) -> Place {
-    if place.line == SYSTEM { Place { line: Line::Loop(0), ..place } } else { place }
+fn on_its_loop(place: NodeLine) -> NodeLine {
+    if place.line == SYSTEM { NodeLine { line: Line::Loop(0), ..place } } else { place }
 }
 
-fn describe(Place { node, line }: Place, keyspaces: &BTreeMap<u32, String>) -> quorate_diagram::Line {
+fn describe(NodeLine { node, line }: NodeLine, keyspaces: &BTreeMap<u32, String>) -> quorate_diagram::Line {
     let (name, about) = match line {
         Line::Gateway => (format!("gateway{node}"), "serves requests".to_owned()),
         Line::Loop(0) => (format!("node{node}"), "default and _system".to_owned()),

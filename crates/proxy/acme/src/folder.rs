@@ -18,7 +18,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-use crate::{OnChange, Place, Store, Turn};
+use crate::{OnChange, RecordStore, Store, Turn};
 
 /// How often a record is read, and its lock is tried.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -44,7 +44,7 @@ impl Folder {
 }
 
 impl Store for Folder {
-    fn place(&self, service: &str) -> Arc<dyn Place> {
+    fn place(&self, service: &str) -> Arc<dyn RecordStore> {
         let path = self.0.join(format!("{service}.json"));
         Arc::new(RecordFile { path, lock: OnceLock::new(), written: Notify::new(), known: watch::Sender::new(None) })
     }
@@ -58,7 +58,7 @@ struct RecordFile {
     known: watch::Sender<Option<Vec<u8>>>,
 }
 
-impl Place for RecordFile {
+impl RecordStore for RecordFile {
     fn name(&self) -> String {
         self.path.display().to_string()
     }

@@ -26,7 +26,7 @@ use crate::authority::Authority;
 use crate::folder::{self, blocking};
 use crate::order::{Attempt, Stop};
 use crate::record::{Issued, Record, Setback, now, one_line};
-use crate::{LiveCertificate, Place};
+use crate::{LiveCertificate, RecordStore};
 
 /// How often the wall clock is read, since it may jump.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(60);
@@ -44,7 +44,7 @@ pub struct Keeper {
     /// The challenge that its ports suggest.
     pub likely_challenge: Challenge,
     /// Where its record is.
-    pub place: Arc<dyn Place>,
+    pub place: Arc<dyn RecordStore>,
     /// A file for a copy of the certificate, if the record is on other machines.
     pub copy: Option<PathBuf>,
     /// Gets the certificate and the answers to challenges.

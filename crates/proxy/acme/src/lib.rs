@@ -27,4 +27,4 @@ pub use authority::check_files;
 pub use folder::Folder;
 pub use keeper::Keeper;
 pub use live::LiveCertificate;
-pub use store::{OnChange, Place, Store, Turn};
+pub use store::{OnChange, RecordStore, Store, Turn};

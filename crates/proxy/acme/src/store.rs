@@ -12,11 +12,11 @@ pub type OnChange<'a> = dyn Fn(Result<Option<&[u8]>, String>) + Send + Sync + 'a
 /// Has the records of all services.
 pub trait Store: Send + Sync {
     /// The place of one service's record.
-    fn place(&self, service: &str) -> Arc<dyn Place>;
+    fn place(&self, service: &str) -> Arc<dyn RecordStore>;
 }
 
 /// Has the record of one service.
-pub trait Place: Send + Sync {
+pub trait RecordStore: Send + Sync {
     /// The file or the key, for messages.
     fn name(&self) -> String;
 

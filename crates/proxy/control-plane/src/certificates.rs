@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use quorate_acme::{OnChange, Place, Store, Turn};
+use quorate_acme::{OnChange, RecordStore, Store, Turn};
 use quorate_client::{Client, Entry, Lock};
 use quorate_cluster_client::{Cluster, Follower, Lease, Update};
 use quorate_etcd_messages::mvccpb::{KeyValue, event::EventType};
@@ -41,7 +41,7 @@ pub(crate) struct ClusterStore {
 }
 
 impl Store for ClusterStore {
-    fn place(&self, service: &str) -> Arc<dyn Place> {
+    fn place(&self, service: &str) -> Arc<dyn RecordStore> {
         Arc::new(Keys {
             cluster: self.cluster.clone(),
             client: self.cluster.client(),
@@ -121,7 +121,7 @@ impl Keys {
     }
 }
 
-impl Place for Keys {
+impl RecordStore for Keys {
     fn name(&self) -> String {
         self.key("record")
     }

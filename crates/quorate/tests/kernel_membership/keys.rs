@@ -43,17 +43,17 @@ async fn keys_are_rotated_in_three_steps_and_no_member_is_declared_dead() {
         }
     }
     for member in &members {
-        holds(member, "all are alive", |roster| roster.count(Standing::Alive) == 3).await;
+        holds(member, "all are alive", |known_nodes| known_nodes.count(Standing::Alive) == 3).await;
     }
     // The others refuse a member that starts with the old key, and accept it once it has the new key.
     plan.keys = vec![old];
     members[2].leave().await;
     let late = plan.start(3).await;
     comes_true("the old key is refused", || members[0].datagrams().refused(&Refusal::UnknownKey) > 0).await;
-    assert_eq!(late.roster().count(Standing::Alive), 1, "it hears nobody but itself");
+    assert_eq!(late.known_nodes().count(Standing::Alive), 1, "it hears nobody but itself");
     late.set_keys(&[new]).await.expect("it runs");
     for member in [&members[0], &late] {
-        holds(member, "all are alive", |roster| roster.count(Standing::Alive) == 3).await;
+        holds(member, "all are alive", |known_nodes| known_nodes.count(Standing::Alive) == 3).await;
     }
     drop((members, late));
     assert_eq!(falls.await.expect("it does not panic"), []);

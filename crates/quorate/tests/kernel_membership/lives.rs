@@ -28,9 +28,9 @@ async fn each_epoch_is_later_than_the_last_whatever_happened_to_the_folder() {
         let ended = Instant::now();
         comes_true("the clock is past them", || ended.elapsed() > CLOCK_LAG).await;
         let two = plan.start(2).await;
-        holds(&two, what, |roster| roster.count(Standing::Alive) == 2).await;
-        holds(&one, what, |roster| {
-            let held = roster.get(NodeId(2)).expect("it is configured");
+        holds(&two, what, |known_nodes| known_nodes.count(Standing::Alive) == 2).await;
+        holds(&one, what, |known_nodes| {
+            let held = known_nodes.get(NodeId(2)).expect("it is configured");
             held.standing == Standing::Alive && held.incarnation.epoch > before
         })
         .await;
@@ -47,10 +47,10 @@ async fn changes_are_followed_from_the_first_news_of_a_node_to_its_leave() {
     let mut changes = one.changes();
     let mut seen = Vec::new();
     let two = plan.start(2).await;
-    holds(&two, "node 1 is there", |roster| stands(roster, 1) == Some(Standing::Alive)).await;
-    let known = one.roster();
+    holds(&two, "node 1 is there", |known_nodes| stands(known_nodes, 1) == Some(Standing::Alive)).await;
+    let known = one.known_nodes();
     assert_eq!(known.get(NodeId(1)).and_then(|known| known.profile.clone()).expect("its own").zone, "zone-1");
-    holds(&one, "node 2 is there", |roster| stands(roster, 2) == Some(Standing::Alive)).await;
+    holds(&one, "node 2 is there", |known_nodes| stands(known_nodes, 2) == Some(Standing::Alive)).await;
     while seen.last() != Some(&Standing::Alive) {
         let Change { node, standing, .. } = timeout(PATIENCE, changes.next()).await.expect("in time").expect("it runs");
         if node == NodeId(2) {
@@ -64,7 +64,7 @@ async fn changes_are_followed_from_the_first_news_of_a_node_to_its_leave() {
         seen.push(standing);
     }
     assert!(seen.contains(&Standing::Alive) && !seen.contains(&Standing::Dead), "{seen:?}");
-    let held = one.roster();
+    let held = one.known_nodes();
     let two = held.get(NodeId(2)).expect("it is remembered");
     assert_eq!(two.profile.as_ref().expect("what it said last").zone, "zone-2");
     one.leave().await;

@@ -13,7 +13,7 @@ use crate::cluster::{PATIENCE, addresses};
 use quorate_model::NodeId;
 use quorate_node::config::GossipKey;
 use quorate_node::config::{Bounds, Config, MemberConfig};
-use quorate_node::membership::{Membership, Roster, Standing};
+use quorate_node::membership::{Membership, KnownNodes, Standing};
 use tempfile::TempDir;
 use tokio::time::timeout;
 
@@ -97,26 +97,26 @@ impl Plan {
             members.push(self.start(node).await);
         }
         for member in &members {
-            holds(member, "all are alive", |roster| roster.count(Standing::Alive) == self.members.len()).await;
+            holds(member, "all are alive", |known_nodes| known_nodes.count(Standing::Alive) == self.members.len()).await;
         }
         members
     }
 }
 
-/// Waits until the roster of `member` satisfies `condition`.
-async fn holds(member: &Membership, what: &str, condition: impl Fn(&Roster) -> bool) {
-    let mut roster = member.watch();
-    let waited = timeout(PATIENCE, roster.wait_for(|roster| condition(roster))).await;
+/// Waits until the nodes that `member` knows satisfy `condition`.
+async fn holds(member: &Membership, what: &str, condition: impl Fn(&KnownNodes) -> bool) {
+    let mut known_nodes = member.watch();
+    let waited = timeout(PATIENCE, known_nodes.wait_for(|known_nodes| condition(known_nodes))).await;
     let is_so = waited.is_ok_and(|changed| changed.is_ok());
-    assert!(is_so, "node {} does not come to hold that {what}: {:?}", member.me().0, member.roster());
+    assert!(is_so, "node {} does not come to hold that {what}: {:?}", member.me().0, member.known_nodes());
 }
 
-fn stands(roster: &Roster, node: u32) -> Option<Standing> {
-    roster.get(NodeId(node)).map(|known| known.standing)
+fn stands(known_nodes: &KnownNodes, node: u32) -> Option<Standing> {
+    known_nodes.get(NodeId(node)).map(|known| known.standing)
 }
 
 fn life(member: &Membership, node: u32) -> u64 {
-    member.roster().get(NodeId(node)).map_or(0, |known| known.incarnation.epoch)
+    member.known_nodes().get(NodeId(node)).map_or(0, |known| known.incarnation.epoch)
 }
 
 /// Polls until `condition` holds.

@@ -105,8 +105,8 @@ async fn a_socket_error_is_counted_and_the_member_keeps_running() {
     let (one, three) = (plan.start(1).await, plan.start(3).await);
     for member in [&one, &three] {
         comes_true("errors are counted", || member.datagrams().dropped_kernel.load(Ordering::Relaxed) > 1).await;
-        holds(member, "the two others are there", |roster| roster.count(Standing::Alive) == 2).await;
-        assert_eq!(stands(&member.roster(), 2), Some(Standing::Unknown));
+        holds(member, "the two others are there", |known_nodes| known_nodes.count(Standing::Alive) == 2).await;
+        assert_eq!(stands(&member.known_nodes(), 2), Some(Standing::Unknown));
     }
 }
 
@@ -132,10 +132,10 @@ async fn a_flood_of_rubbish_keeps_members_neither_from_meeting_nor_from_leaving(
     comes_true("the flood is there", || refused(&one, Refusal::Forged) > 1_000).await;
     let two = plan.start(2).await;
     for member in [&one, &two] {
-        holds(member, "both are alive", |roster| roster.count(Standing::Alive) == 2).await;
+        holds(member, "both are alive", |known_nodes| known_nodes.count(Standing::Alive) == 2).await;
     }
     two.leave().await;
-    holds(&one, "node 2 is gone", |roster| matches!(stands(roster, 2), Some(Standing::Left | Standing::Dead))).await;
+    holds(&one, "node 2 is gone", |known_nodes| matches!(stands(known_nodes, 2), Some(Standing::Left | Standing::Dead))).await;
     is_over.store(true, Ordering::Relaxed);
     flood.join().expect("it does not panic");
 }

@@ -29,11 +29,11 @@ const FREE_BYTES_MIN: u64 = 128 << 20;
 pub struct Destination {
     /// What the names of this cluster's backups begin with.
     stem: String,
-    place: Place,
+    place: Medium,
 }
 
 #[derive(Clone, Debug)]
-enum Place {
+enum Medium {
     Folder(PathBuf),
     S3(Box<Bucket>),
 }
@@ -61,8 +61,8 @@ impl Destination {
     /// When a setting is missing or malformed.
     pub fn new(cluster: &str, to: &Path, s3: &S3Config) -> io::Result<Self> {
         let place = match to.to_str().and_then(|to| to.split_once("://")) {
-            Some(("s3", path)) => Place::S3(Box::new(Bucket::new(path, s3)?)),
-            None if !to.as_os_str().is_empty() => Place::Folder(to.to_owned()),
+            Some(("s3", path)) => Medium::S3(Box::new(Bucket::new(path, s3)?)),
+            None if !to.as_os_str().is_empty() => Medium::Folder(to.to_owned()),
             _ => return Err(io::Error::other("`to` in [backup] must be a folder, or s3://BUCKET/PREFIX")),
         };
         Ok(Self { stem: encode(cluster.as_bytes()).replace('%', "~") + "-", place })
@@ -73,9 +73,9 @@ impl Destination {
         let mut backups = Vec::new();
         let mut see = |name: &str, bytes| backups.extend(self.backup_named(name, bytes));
         match &self.place {
-            Place::S3(bucket) => bucket.list(&mut see)?,
-            Place::Folder(folder) if !folder.try_exists()? => {}
-            Place::Folder(folder) => {
+            Medium::S3(bucket) => bucket.list(&mut see)?,
+            Medium::Folder(folder) if !folder.try_exists()? => {}
+            Medium::Folder(folder) => {
                 for entry in fs::read_dir(folder)? {
                     let entry = entry?;
                     see(&entry.file_name().to_string_lossy(), entry.metadata().map_or(0, |about| about.len()));
@@ -103,8 +103,8 @@ impl Destination {
         let lacks = if lacking_keyspaces > 0 { format!("{LACKS}{lacking_keyspaces}") } else { String::new() };
         let name = format!("{}{}-r{revision}{lacks}.db", self.stem, timestamp(time_s));
         match &self.place {
-            Place::S3(bucket) => bucket.upload(&name, file)?,
-            Place::Folder(folder) => {
+            Medium::S3(bucket) => bucket.upload(&name, file)?,
+            Medium::Folder(folder) => {
                 DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
                 remove_abandoned(folder)?;
                 check_space(folder, file.metadata()?.len())?;
@@ -121,8 +121,8 @@ impl Destination {
     /// Copies a backup to `out`.
     pub fn fetch(&self, backup: &Backup, out: &mut dyn io::Write) -> io::Result<()> {
         match &self.place {
-            Place::S3(bucket) => bucket.download(&backup.name, out),
-            Place::Folder(folder) => io::copy(&mut File::open(folder.join(&backup.name))?, out).map(drop),
+            Medium::S3(bucket) => bucket.download(&backup.name, out),
+            Medium::Folder(folder) => io::copy(&mut File::open(folder.join(&backup.name))?, out).map(drop),
         }
     }
 
@@ -137,8 +137,8 @@ impl Destination {
             is_superseded
         });
         superseded.skip(keep.saturating_sub(1)).try_for_each(|backup| match &self.place {
-            Place::S3(bucket) => bucket.remove(&backup.name),
-            Place::Folder(folder) => match fs::remove_file(folder.join(&backup.name)) {
+            Medium::S3(bucket) => bucket.remove(&backup.name),
+            Medium::Folder(folder) => match fs::remove_file(folder.join(&backup.name)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()), // another node was faster
                 removed => removed,
             },

@@ -50,7 +50,7 @@ impl Internals {
                 return Err(Error::NotUpgraded);
             }
             let state = self.topology.state();
-            let in_service = state.serving_as(swami::purpose::role_for(name)).count();
+            let in_service = state.serving_as(swami::roles::role_for(name)).count();
             let node_count = if replication == Replication::Chain { NODE_COUNT } else { in_service.min(NODE_COUNT) };
             let wish = NewKeyspace::new(name, "", replication, node_count as u32);
             // If another node was faster, the command may be refused, and the keyspace appears all the same.

@@ -142,7 +142,7 @@ impl Diagnosis {
         }
         // This is read before the connection is tried: a datagram that arrives later may only mean that the network has healed.
         let was_heard = self.hears(node, lost_at);
-        let has_left = || self.membership.roster().get(node).is_some_and(|known| known.standing == Standing::Left);
+        let has_left = || self.membership.known_nodes().get(node).is_some_and(|known| known.standing == Standing::Left);
         let connected = timeout(CONNECT_WITHIN, interference::connect(&address)).await;
         let reason = match connected.map(|connected| connected.map(drop).map_err(|error| error.kind())) {
             Ok(Err(ErrorKind::ConnectionRefused)) if has_left() => "it was stopped in good order",

@@ -283,7 +283,7 @@ fn founding(config: &Config, first: &FirstMembers, bootstrap: Bootstrap, agreeme
         is_awaited: Arc::clone(&agreement.is_awaited),
         is_new: bootstrap == Bootstrap::Founds,
         zone: config.zone.clone(),
-        purpose: config.purpose(),
+        node_roles: config.node_roles(),
     }
 }
 

@@ -37,7 +37,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
-use quorate_control::swami::purpose::Roles;
+use quorate_control::swami::roles::Roles;
 use quorate_frontend::Frontend;
 use quorate_frontend::auth::Caller;
 use quorate_herd::Herd;
@@ -123,7 +123,7 @@ impl Workflows {
         new_frontend: impl Fn() -> Frontend + Send + Sync + 'static,
     ) -> Self {
         let (room, new_frontend) = (Arc::new(Semaphore::new(REQUESTS_KIB_MAX)), Box::new(new_frontend));
-        let (config, has_role) = (config.workflows.clone(), config.purpose().roles.has(Roles::WORKFLOW));
+        let (config, has_role) = (config.workflows.clone(), config.node_roles().roles.has(Roles::WORKFLOW));
         Self(Arc::new(Shared { config, has_role, sandbox, services, new_frontend, room, engine: OnceLock::new() }))
     }
 

@@ -1,6 +1,6 @@
 //! Which nodes the shards of the engine are on, and which a new one gets.
 
-use quorate_control::swami::purpose::Roles;
+use quorate_control::swami::roles::Roles;
 use quorate_control::swami::{Answer, Command, NewKeyspace, Refusal, Replication, State};
 use quorate_frontend::{Error, Frontend};
 use quorate_herd::{Error as HerdError, shard_name};
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn the_cluster_knows_each_shard_by_its_name() {
-        assert!((0..3).map(shard_name).all(|name| quorate_control::swami::purpose::role_for(&name) == Roles::WORKFLOW));
+        assert!((0..3).map(shard_name).all(|name| quorate_control::swami::roles::role_for(&name) == Roles::WORKFLOW));
     }
 
     #[test]

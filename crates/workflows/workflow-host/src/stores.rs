@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use quorate_control::settings::Setting;
 use quorate_control::swami::Replication;
-use quorate_control::swami::purpose::Roles;
+use quorate_control::swami::roles::Roles;
 use quorate_frontend::{Error, Frontend, Internal};
 use quorate_herd::{Cluster, Error as HerdError, Store};
 use quorate_kv::{Event, Revision, Span, Txn, TxnDone};
@@ -43,7 +43,7 @@ impl Cluster for NodeCluster {
 
     fn shard_count(&self) -> u32 {
         let state = Arc::clone(&self.frontend.mounts.directory().borrow().state);
-        let with_role = state.nodes.keys().filter(|node| state.purpose(**node).roles.has(Roles::WORKFLOW));
+        let with_role = state.nodes.keys().filter(|node| state.node_roles(**node).roles.has(Roles::WORKFLOW));
         self.shard_count.unwrap_or_else(|| with_role.count() as u32)
     }
 

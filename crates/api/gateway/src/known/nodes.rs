@@ -10,7 +10,7 @@ use super::chains::wanted;
 use crate::refusal::Refused;
 use quorate_frontend::{Cluster, Frontend};
 use quorate_node::keyspace;
-use quorate_node::membership::{Membership, RosterEntry, Standing};
+use quorate_node::membership::{Membership, KnownNode, Standing};
 
 /// What one node knows of all nodes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
@@ -81,7 +81,7 @@ impl NodeList {
     /// What `membership` knows, with the names in `cluster` and with what was decided about each node.
     #[must_use]
     pub fn of(membership: &Membership, cluster: &Cluster, decided: Option<&keyspace::Cluster>) -> Self {
-        let roster = membership.roster();
+        let roster = membership.known_nodes();
         let nodes = roster.iter().map(|(node, known)| NodeRow::of(node, known, cluster, decided)).collect();
         let registered = decided.into_iter().flat_map(|decided| &decided.state.nodes);
         let unstarted = registered.filter(|(_, registered)| !registered.has_begun()).map(|(node, _)| node.0).collect();
@@ -102,7 +102,7 @@ fn is_drained(node: NodeId, decided: &keyspace::Cluster) -> Option<bool> {
 }
 
 impl NodeRow {
-    fn of(node: NodeId, known: &RosterEntry, cluster: &Cluster, decided: Option<&keyspace::Cluster>) -> Self {
+    fn of(node: NodeId, known: &KnownNode, cluster: &Cluster, decided: Option<&keyspace::Cluster>) -> Self {
         let member = cluster.members.iter().find(|member| member.id == u64::from(node.0));
         let profile = known.profile.as_ref().map(|profile| ProfileRow {
             client: profile.addresses.client.to_string(),

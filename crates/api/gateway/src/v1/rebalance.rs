@@ -89,7 +89,7 @@ pub struct Switch {
 
 async fn show(frontend: &Frontend) -> Served<RebalancePlan> {
     let state = frontend.topology.newest_state().await?;
-    let roster = frontend.membership.as_ref().map(Membership::roster).unwrap_or_default();
+    let roster = frontend.membership.as_ref().map(Membership::known_nodes).unwrap_or_default();
     let running = roster.iter().filter(|(_, known)| known.standing == Standing::Alive);
     let up = running.map(|(node, _)| node).chain([frontend.cluster.me()]).collect();
     Ok(offload_message(move || Reply::of(&RebalancePlan::of(&state, &up))).await?)

@@ -11,7 +11,7 @@ use quorate_protocols::paxos::log::Lease;
 
 use super::Settings;
 use super::instance::{COPIES, CRASHES, Instance, LOSSES, Small};
-use crate::casts::{
+use crate::models::{
     abd, alf, chain, chain_moves, cluster, gossip, jlb, paxos_log, paxos_register, push_pull as store, swami,
     two_phase_commit as commit,
 };

@@ -6,7 +6,7 @@
 //! | [`Instance`] | what is explored: a few processes, the requests to them, and which faults happen |
 //! | [`Simulation`] | what is simulated: casts that a seed draws, and how severe the faults are |
 //!
-//! What must be true of a protocol is written in its cast (see [`crate::casts`]). To offer another protocol, write its cast
+//! What must be true of a protocol is written in its cast (see [`crate::models`]). To offer another protocol, write its cast
 //! and add a row.
 
 mod instance;

@@ -3,7 +3,7 @@
 use super::instance::{COPIES, CRASHES, LOSSES, Setting};
 use super::simulation::labelled;
 use super::{Protocol, Simulation, SmallInstance, instances};
-use crate::casts::{
+use crate::models::{
     abd, alf, chain, chain_moves, cluster, gossip, jlb, paxos_log, paxos_register, paxos_store, push_pull, store,
     swami, two_phase_commit,
 };

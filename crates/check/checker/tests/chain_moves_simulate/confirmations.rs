@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_checker::casts::chain::ListRequest;
-use quorate_checker::casts::chain_moves::{Moves, cast, drawn};
+use quorate_checker::models::chain::ListRequest;
+use quorate_checker::models::chain_moves::{Moves, cast, drawn};
 use quorate_checker::simulate;
 use quorate_checker::simulate::Draw;
 use quorate_model::Feature;

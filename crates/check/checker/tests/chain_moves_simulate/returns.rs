@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_checker::casts::Lists;
+use quorate_checker::models::Lists;
 use quorate_model::Process;
 use quorate_protocols::chain::Change::{Admit, Join, Leave};
 use quorate_protocols::chain::{Mutant, NodeOptions};

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_checker::casts::gossip::{alive, profile};
+use quorate_checker::models::gossip::{alive, profile};
 use quorate_checker::simulate::Draw;
 use quorate_model::{AlarmChange, Context, Event, Instant, NodeId, Outbox, Pid, Process, Service, Wire};
 use quorate_protocols::gossip::{Fact, LocalMessage, Member, Message, Options, Timer};

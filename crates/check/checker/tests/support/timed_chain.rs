@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_checker::casts::chain_moves::DECIDER;
-use quorate_checker::casts::{Append, Lists};
+use quorate_checker::models::chain_moves::DECIDER;
+use quorate_checker::models::{Append, Lists};
 use quorate_model::{AlarmChange, Choose, Context, Event, Instant, LEVEL_MAX, NodeId, Outbox, Pid, Process};
 use quorate_protocols::chain::{
     Change, Configuration, Entry, LocalMessage, Message, Mutant, Node, NodeOptions, OperationId, PeerMessage, Record,

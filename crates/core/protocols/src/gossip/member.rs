@@ -19,7 +19,7 @@ use super::fact::{Fact, Incarnation, Standing};
 use super::health::Health;
 use super::message::{LocalMessage, Message, News, PeerMessage, Record, Timer};
 use super::profile::Profile;
-use super::roster::Roster;
+use super::member_table::MemberTable;
 use super::rumours::Rumours;
 use super::suspicion::Suspicion;
 use probe::{PingForOther, Probe};
@@ -121,7 +121,7 @@ pub struct Member {
     epoch: u64,
 
     // Volatile.
-    roster: Roster,
+    table: MemberTable,
     rumours: Rumours,
     health: Health,
     probe: Option<Probe>,
@@ -158,7 +158,7 @@ impl Member {
             observer: None,
             mutant: None,
             epoch: 0,
-            roster: Roster::default(),
+            table: MemberTable::default(),
             rumours: Rumours::default(),
             health: Health::default(),
             probe: None,
@@ -190,7 +190,7 @@ impl Member {
     pub fn knowing(mut self, facts: impl IntoIterator<Item = Arc<Fact>>) -> Self {
         for fact in facts {
             if fact.node != self.me {
-                self.roster.put(fact);
+                self.table.put(fact);
             }
         }
         self
@@ -223,18 +223,18 @@ impl Member {
     /// Its fact about `node`.
     #[must_use]
     pub fn fact(&self, node: NodeId) -> Option<&Arc<Fact>> {
-        self.roster.get(node)
+        self.table.get(node)
     }
 
     /// All its facts, in the order of the nodes' numbers.
     pub fn facts(&self) -> impl Iterator<Item = &Arc<Fact>> {
-        self.roster.iter()
+        self.table.iter()
     }
 
     /// How many members take part, itself included.
     #[must_use]
     pub fn up_len(&self) -> usize {
-        self.roster.up_len()
+        self.table.up_len()
     }
 
     /// How many rumours it spreads.
@@ -255,7 +255,7 @@ impl Member {
 
     /// How often the number of live members can be halved.
     fn doublings(&self) -> u32 {
-        usize::BITS - self.roster.up_len().leading_zeros()
+        usize::BITS - self.table.up_len().leading_zeros()
     }
 
     fn spread_max(&self) -> u32 {
@@ -275,7 +275,7 @@ impl Member {
     fn news_for(&mut self, to: NodeId) -> News {
         let mut news = News::new();
         let mut bytes_left = self.options.message_bytes_max.saturating_sub(HEAD_BYTES_MAX);
-        if let Some(held) = self.roster.get(to)
+        if let Some(held) = self.table.get(to)
             && matches!(held.standing, Standing::Suspected { .. } | Standing::Dead)
         {
             bytes_left = bytes_left.saturating_sub(quorate_model::Wire::to_bytes(&**held).len());
@@ -293,9 +293,9 @@ impl Member {
 
     fn start(&mut self, cx: &mut Context<'_, Self>) {
         if self.epoch > 0 {
-            self.roster = Roster::default(); // the facts from `knowing` are for the first epoch only
+            self.table = MemberTable::default(); // the facts from `knowing` are for the first epoch only
         }
-        let is_known = self.roster.len() > 0;
+        let is_known = self.table.len() > 0;
         let epoch = self.next_epoch();
         cx.append(self, Record::Epoch(epoch)); // no message has an epoch that is not on disk
         let epoch = if self.breaks(Mutant::ForgetsEpoch) { 1 } else { self.epoch };
@@ -331,7 +331,7 @@ impl Member {
             LocalMessage::Connected(node) => self.on_connected(node, cx),
             LocalMessage::Leave => self.on_leave(from, cx),
             LocalMessage::Members => {
-                cx.send(from, LocalMessage::MemberList(self.roster.iter().cloned().collect()).into())
+                cx.send(from, LocalMessage::MemberList(self.table.iter().cloned().collect()).into())
             }
             // These are for the own node and the observer.
             LocalMessage::Done

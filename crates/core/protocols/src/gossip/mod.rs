@@ -50,7 +50,7 @@ mod member;
 mod message;
 mod profile;
 pub mod push_pull;
-mod roster;
+mod member_table;
 mod rumours;
 mod suspicion;
 mod wire;

@@ -14,7 +14,7 @@ use quorate_model::{Context, Event, NodeId, Process, Service};
 use self::window::Windows;
 use super::audit::Audit;
 use super::{
-    Affinity, Ballot, Dropped, Fleet, Flow, FlowDirectory, LocalMessage, Message, Options, Outlook, Packet,
+    Affinity, Ballot, Dropped, Fleet, Flow, FlowDirectory, LocalMessage, Message, Options, HostLoads, Packet,
     PeerMessage, Placement, Record, Rendezvous, Revision, Stage, Timer, Transport, exactly, output, send,
 };
 
@@ -39,7 +39,7 @@ pub struct Ingress<D = Rendezvous> {
     windows: Windows,
     held_bytes: usize,
     audit: Audit,
-    outlook: Outlook,
+    host_loads: HostLoads,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
@@ -58,13 +58,12 @@ impl Asking {
 impl<D: FlowDirectory> Ingress<D> {
     /// An ingress that knows no fleet yet.
     pub fn new(directory: D, options: Options) -> Self {
-        let (fleet, hosts, asking, windows, audit, outlook) = Default::default();
-        Self { directory, options, fleet, hosts, asking, windows, held_bytes: 0, audit, outlook }
+        Self { directory, options, fleet: Arc::default(), hosts: BTreeMap::new(), asking: BTreeMap::new(), windows: Windows::default(), held_bytes: 0, audit: Audit::default(), host_loads: HostLoads::default() }
     }
 
     /// What it has heard about the other machines.
-    pub fn outlook(&self) -> &Outlook {
-        &self.outlook
+    pub fn host_loads(&self) -> &HostLoads {
+        &self.host_loads
     }
 
     /// The host of each flow that it knows.
@@ -83,7 +82,7 @@ impl<D: FlowDirectory> Ingress<D> {
                 self.hosts.iter().filter(|(_, host)| !fleet.is_host(**host)).map(|(flow, _)| *flow).collect();
             lost.into_iter().for_each(|flow| cx.append(self, Record::Removed(flow)));
         }
-        self.outlook.on_fleet(&fleet);
+        self.host_loads.on_fleet(&fleet);
         self.fleet = fleet;
     }
 
@@ -97,7 +96,7 @@ impl<D: FlowDirectory> Ingress<D> {
 
     fn spread(&self, packet: Packet, cx: &mut Context<'_, Self>) {
         let service = packet.flow.service;
-        match self.outlook.draw(&self.outlook.fittest(self.fleet.hosts_of(&service), &service), packet.flow.digest()) {
+        match self.host_loads.draw(&self.host_loads.fittest(self.fleet.hosts_of(&service), &service), packet.flow.digest()) {
             Some(host) => send(cx, Service::HostAgent, host, PeerMessage::Forward(packet)),
             None => output(cx, LocalMessage::Dropped(Dropped::Refused, 1)),
         }
@@ -231,7 +230,7 @@ impl<D: FlowDirectory> Process for Ingress<D> {
             Event::Message { message: Message::Local(message), .. } => match message {
                 LocalMessage::Fleet(fleet) if fleet.revision() > self.fleet.revision() => self.on_fleet(fleet, cx),
                 LocalMessage::Request(packet) => self.on_request(packet, cx),
-                LocalMessage::Heard(node, news) => self.outlook.on_heard(&self.fleet, node, news),
+                LocalMessage::Heard(node, news) => self.host_loads.on_heard(&self.fleet, node, news),
                 _ => {} // an old fleet, or meant for another role
             },
             Event::Alarm(Timer::Flow(flow)) => self.ask(flow, cx),

@@ -52,7 +52,7 @@ mod ingress;
 mod links;
 pub mod membership;
 mod message;
-mod outlook;
+mod host_loads;
 mod tracker;
 mod wire;
 
@@ -69,7 +69,7 @@ pub use host_agent::{Decision, HostAgent};
 pub use ingress::Ingress;
 pub use links::{Hearing, Links};
 pub use message::{Ballot, Dropped, LocalMessage, Message, PAGE_FLOWS_MAX, PeerMessage, Placement, Record, Timer};
-pub use outlook::Outlook;
+pub use host_loads::HostLoads;
 use quorate_model::{Context, NodeId, Pid, Process, Service};
 pub use tracker::Tracker;
 

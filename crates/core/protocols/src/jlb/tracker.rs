@@ -16,7 +16,7 @@ use self::offers::Offers;
 use self::recall::Recall;
 use super::audit::Audit;
 use super::{
-    Fleet, Flow, FlowDirectory, LocalMessage, Message, Mutant, Options, Outlook, PeerMessage, Placement, Record,
+    Fleet, Flow, FlowDirectory, LocalMessage, Message, Mutant, Options, HostLoads, PeerMessage, Placement, Record,
     Rendezvous, Revision, Stage, Timer, Trackers, send,
 };
 
@@ -42,30 +42,28 @@ pub struct Tracker<D = Rendezvous> {
     sequence: u64,
     /// Hosts that were silent or full a moment ago.
     avoided: BTreeSet<NodeId>,
-    outlook: Outlook,
+    host_loads: HostLoads,
 }
 
 impl<D: FlowDirectory> Tracker<D> {
     /// A tracker that knows no fleet yet. `epoch` must differ from that of each earlier start on this machine.
     pub fn new(me: NodeId, epoch: u64, directory: D, options: Options) -> Self {
-        let (placements, audit, informed_among, recalls, offers, avoided) = Default::default();
-        let (fleet, revision, sequence, doubts, outlook) = Default::default();
         Self {
             me,
             epoch,
             directory,
             options,
-            fleet,
-            revision,
-            placements,
-            audit,
-            informed_among,
-            recalls,
-            offers,
-            sequence,
-            avoided,
-            doubts,
-            outlook,
+            fleet: None,
+            revision: Revision::default(),
+            placements: BTreeMap::new(),
+            audit: Audit::default(),
+            informed_among: Vec::new(),
+            recalls: BTreeMap::new(),
+            offers: BTreeMap::new(),
+            sequence: 0,
+            avoided: BTreeSet::new(),
+            doubts: Doubts::default(),
+            host_loads: HostLoads::default(),
         }
     }
 
@@ -211,7 +209,7 @@ impl<D: FlowDirectory> Process for Tracker<D> {
             }
             Event::Message { message: Message::Local(LocalMessage::Heard(node, news)), .. } => {
                 if let Some(fleet) = &self.fleet {
-                    self.outlook.on_heard(fleet, node, news);
+                    self.host_loads.on_heard(fleet, node, news);
                 }
             }
             Event::Alarm(Timer::Doubt) => self.on_doubt(cx),

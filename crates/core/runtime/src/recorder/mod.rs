@@ -26,7 +26,7 @@ use quorate_model::{Instant, NodeId};
 use serde::{Deserialize, Serialize};
 
 pub use request::{Call, Current, LooseEnd, Served, within};
-pub use step::{Line, MessageId, Place, Serial, Step, Text, What};
+pub use step::{Line, MessageId, NodeLine, Serial, Step, Text, What};
 
 use crate::clock;
 

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use quorate_model::NodeId;
 use quorate_model::label::Label;
 
-use super::{Line, MessageId, Place, Serial, Text, What, is_on, lock, own_loop, record_at};
+use super::{Line, MessageId, NodeLine, Serial, Text, What, is_on, lock, own_loop, record_at};
 use crate::clock;
 
 const REPLY: Label = Label::new("Reply");
@@ -127,12 +127,12 @@ impl Call {
         self.record(Line::Gateway, What::Receive(MessageId::Reply(self.id), self.callee()), REPLY);
     }
 
-    fn caller(&self) -> Option<Place> {
-        Some(Place { node: self.id.0, line: Line::Gateway })
+    fn caller(&self) -> Option<NodeLine> {
+        Some(NodeLine { node: self.id.0, line: Line::Gateway })
     }
 
-    fn callee(&self) -> Option<Place> {
-        self.gateway.map(|NodeId(node)| Place { node, line: Line::Gateway })
+    fn callee(&self) -> Option<NodeLine> {
+        self.gateway.map(|NodeId(node)| NodeLine { node, line: Line::Gateway })
     }
 
     fn callee_line(&self) -> Line {

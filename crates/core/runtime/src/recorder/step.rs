@@ -37,7 +37,7 @@ pub enum Line {
 
 /// A line of some node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
-pub struct Place {
+pub struct NodeLine {
     /// The node.
     pub node: u32,
     /// The line.
@@ -54,9 +54,9 @@ pub enum What {
     /// Its client has left.
     Abandon,
     /// A message was handed over, with its receiver if the sender knows that.
-    Send(MessageId, Option<Place>),
+    Send(MessageId, Option<NodeLine>),
     /// A message was taken, with its sender if the receiver knows that.
-    Receive(MessageId, Option<Place>),
+    Receive(MessageId, Option<NodeLine>),
     /// An alarm rang.
     Alarm,
     /// The records from the first to the last of these numbers were handed to the log.
@@ -96,11 +96,11 @@ pub enum Text {
 
 impl What {
     pub(crate) fn send(from: Pid, to: Pid, stamp: HybridTime) -> Self {
-        Self::Send(MessageId::stamped(from, stamp), Some(Place::of(to)))
+        Self::Send(MessageId::stamped(from, stamp), Some(NodeLine::of(to)))
     }
 
     pub(crate) fn receive(from: Pid, stamp: HybridTime) -> Self {
-        Self::Receive(MessageId::stamped(from, stamp), Some(Place::of(from)))
+        Self::Receive(MessageId::stamped(from, stamp), Some(NodeLine::of(from)))
     }
 }
 
@@ -110,7 +110,7 @@ impl MessageId {
     }
 }
 
-impl Place {
+impl NodeLine {
     fn of(pid: Pid) -> Self {
         Self { node: pid.node.0, line: Line::Loop(pid.shard) }
     }

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::format::Place;
+use super::format::WalPosition;
 
 /// The disk returns other bytes than were written and synced. Nothing on disk has changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, serde::Serialize)]
@@ -20,7 +20,7 @@ pub struct Damage {
 }
 
 impl Damage {
-    pub(super) fn at(place: Place, what: impl Into<String>) -> Self {
+    pub(super) fn at(place: WalPosition, what: impl Into<String>) -> Self {
         Self { file: segment_name(place.segment), offset: place.offset, what: what.into() }
     }
 }

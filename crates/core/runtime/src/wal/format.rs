@@ -42,9 +42,9 @@ const BATCH_MAGIC: u32 = u32::from_le_bytes(*b"QrBt");
 /// A sector that ends with this many zeros looks unwritten.
 const TORN_ZEROS_LEN: usize = 16;
 
-/// A place in the log. Places are ordered as they are written.
+/// A position in the log. Positions are ordered as they are written.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, serde::Serialize)]
-pub struct Place {
+pub struct WalPosition {
     /// The number of the segment.
     pub segment: u64,
     /// The offset in it, in bytes.
@@ -102,7 +102,7 @@ pub struct BatchHead {
     /// The sequence number of its first record; within a base, its index in the base.
     pub first_sequence: u64,
     /// When the batch was written, the log was synced up to this place.
-    pub synced: Place,
+    pub synced: WalPosition,
     /// The checksum of the batch before; 0 at the first batch of a generation.
     pub previous_checksum: u32,
 }
@@ -152,7 +152,7 @@ impl SegmentHead {
 impl BatchHead {
     /// Encodes the head for a batch at `place`. Also returns its checksum.
     #[must_use]
-    pub fn encode(&self, folder: u64, place: Place) -> ([u8; BATCH_HEAD_BYTES], u32) {
+    pub fn encode(&self, folder: u64, place: WalPosition) -> ([u8; BATCH_HEAD_BYTES], u32) {
         let mut out = [0; BATCH_HEAD_BYTES];
         out[0..4].copy_from_slice(&BATCH_MAGIC.to_le_bytes());
         out[4..8].copy_from_slice(&(self.kind as u32).to_le_bytes());
@@ -171,7 +171,7 @@ impl BatchHead {
     /// Decodes the head of a batch at `place`. Also returns its checksum. Returns `None` if the bytes are not an intact head for this
     /// place.
     #[must_use]
-    pub fn decode(bytes: &[u8], folder: u64, place: Place) -> Option<(Self, u32)> {
+    pub fn decode(bytes: &[u8], folder: u64, place: WalPosition) -> Option<(Self, u32)> {
         let head = bytes.first_chunk::<BATCH_HEAD_BYTES>()?;
         if u32_at(head, 0) != BATCH_MAGIC {
             return None;
@@ -188,7 +188,7 @@ impl BatchHead {
             record_count: u32_at(head, 12),
             batch: u64_at(head, 16),
             first_sequence: u64_at(head, 24),
-            synced: Place { segment: u64_at(head, 32), offset: u64_at(head, 40) },
+            synced: WalPosition { segment: u64_at(head, 32), offset: u64_at(head, 40) },
             previous_checksum: u32_at(head, 48),
         };
         Some((head, checksum))
@@ -205,7 +205,7 @@ impl BatchHead {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordAt<'a> {
     /// Where the record begins.
-    pub place: Place,
+    pub place: WalPosition,
     /// Its sequence number, or its index in the base.
     pub sequence: u64,
     /// The stream of the process that appended it.
@@ -217,7 +217,7 @@ pub struct RecordAt<'a> {
 /// An iterator over the records of one batch, which checks each record.
 pub struct Records<'a> {
     folder: u64,
-    place: Place,
+    place: WalPosition,
     sequence: u64,
     left_count: u32,
     body: &'a [u8],
@@ -226,15 +226,15 @@ pub struct Records<'a> {
 impl<'a> Records<'a> {
     /// The records in `body`, for a batch with `head` at `place`.
     #[must_use]
-    pub fn new(folder: u64, place: Place, head: &BatchHead, body: &'a [u8]) -> Self {
-        let place = Place { offset: place.offset + BATCH_HEAD_BYTES as u64, ..place };
+    pub fn new(folder: u64, place: WalPosition, head: &BatchHead, body: &'a [u8]) -> Self {
+        let place = WalPosition { offset: place.offset + BATCH_HEAD_BYTES as u64, ..place };
         Self { folder, place, sequence: head.first_sequence, left_count: head.record_count, body }
     }
 }
 
 impl<'a> Iterator for Records<'a> {
     /// A record, or the place of a record that does not pass its check. Nothing follows after that.
-    type Item = Result<RecordAt<'a>, Place>;
+    type Item = Result<RecordAt<'a>, WalPosition>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.left_count == 0 && self.body.is_empty() {
@@ -287,7 +287,7 @@ pub fn record_end(records: &[u8], at: usize) -> usize {
 }
 
 /// Writes the checksums of records that [`put_record`] has made, when their place is known.
-pub fn seal_records(records: &mut [u8], folder: u64, mut place: Place, mut sequence: u64) {
+pub fn seal_records(records: &mut [u8], folder: u64, mut place: WalPosition, mut sequence: u64) {
     let mut at = 0;
     while at < records.len() {
         let end = record_end(records, at);
@@ -322,7 +322,7 @@ pub fn is_zero(bytes: &[u8]) -> bool {
     words.iter().all(|word| *word == [0; 32]) && tail.iter().all(|&byte| byte == 0)
 }
 
-fn record_checksum(folder: u64, place: Place, sequence: u64, stream: u64, payload: &[u8]) -> u32 {
+fn record_checksum(folder: u64, place: WalPosition, sequence: u64, stream: u64, payload: &[u8]) -> u32 {
     let mut head = [0; 48];
     head[..24].copy_from_slice(&place_bytes(folder, place));
     head[24..32].copy_from_slice(&sequence.to_le_bytes());
@@ -331,7 +331,7 @@ fn record_checksum(folder: u64, place: Place, sequence: u64, stream: u64, payloa
     checksum(&[&head, payload])
 }
 
-fn place_bytes(folder: u64, place: Place) -> [u8; 24] {
+fn place_bytes(folder: u64, place: WalPosition) -> [u8; 24] {
     let mut out = [0; 24];
     out[..8].copy_from_slice(&folder.to_le_bytes());
     out[8..16].copy_from_slice(&place.segment.to_le_bytes());
@@ -364,27 +364,27 @@ mod tests {
         let mut body = Vec::new();
         put_record(&mut body, 7, |out| out.extend_from_slice(b"payload"));
         put_record(&mut body, 8, |_| {});
-        let place = Place { segment: 3, offset: 1024 };
+        let place = WalPosition { segment: 3, offset: 1024 };
         let head = BatchHead {
             kind: BatchKind::Records,
             body_bytes: body.len() as u32,
             record_count: 2,
             batch: 5,
             first_sequence: 40,
-            synced: Place { segment: 3, offset: 512 },
+            synced: WalPosition { segment: 3, offset: 512 },
             previous_checksum: 9,
         };
         let (bytes, checksum) = head.encode(1, place);
-        seal_records(&mut body, 1, Place { offset: place.offset + BATCH_HEAD_BYTES as u64, ..place }, 40);
-        let passes = |folder, place: Place, first_sequence| {
+        seal_records(&mut body, 1, WalPosition { offset: place.offset + BATCH_HEAD_BYTES as u64, ..place }, 40);
+        let passes = |folder, place: WalPosition, first_sequence| {
             let records = Records::new(folder, place, &BatchHead { first_sequence, ..head }, &body);
             (BatchHead::decode(&bytes, folder, place).is_some(), records.filter(Result::is_ok).count())
         };
         assert_eq!(BatchHead::decode(&bytes, 1, place), Some((head, checksum)));
         assert_eq!(passes(1, place, 40), (true, 2));
         assert_eq!(passes(2, place, 40), (false, 0), "another folder");
-        assert_eq!(passes(1, Place { segment: 4, ..place }, 40), (false, 0), "another segment");
-        assert_eq!(passes(1, Place { offset: 1536, ..place }, 40), (false, 0), "another offset");
+        assert_eq!(passes(1, WalPosition { segment: 4, ..place }, 40), (false, 0), "another segment");
+        assert_eq!(passes(1, WalPosition { offset: 1536, ..place }, 40), (false, 0), "another offset");
         assert_eq!(passes(1, place, 41).1, 0, "another sequence number");
     }
 

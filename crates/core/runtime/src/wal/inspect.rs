@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use super::disk::Disk;
 use super::error::{Damage, OpenError, segment_name};
-use super::format::{BatchHead, BatchKind, Place, RecordAt, SegmentHead};
+use super::format::{BatchHead, BatchKind, WalPosition, RecordAt, SegmentHead};
 use super::identity::FolderIdentity;
 use super::recover::{Item, Segments, Torn, WalkError};
 
@@ -27,7 +27,7 @@ pub enum Row {
     /// A batch begins.
     Batch {
         /// Where the batch begins.
-        place: Place,
+        place: WalPosition,
         /// The kind of the batch.
         kind: BatchKind,
         /// The number of the batch.
@@ -37,12 +37,12 @@ pub enum Row {
         /// The size of its records, in bytes.
         body_bytes: u32,
         /// When the batch was written, the log was synced up to this place.
-        synced: Place,
+        synced: WalPosition,
     },
     /// A record.
     Record {
         /// Where the record begins.
-        place: Place,
+        place: WalPosition,
         /// Its sequence number, or its index in the base.
         sequence: u64,
         /// The stream of the process that appended it.

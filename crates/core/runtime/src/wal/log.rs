@@ -23,7 +23,7 @@ use super::Options;
 use super::disk::{Disk, File};
 use super::error::{OpenError, WalError, segment_name};
 use super::format::{
-    BATCH_HEAD_BYTES, BatchHead, BatchKind, FILLER, Place, RecordAt, SECTOR_BYTES, SegmentHead, record_end,
+    BATCH_HEAD_BYTES, BatchHead, BatchKind, FILLER, WalPosition, RecordAt, SECTOR_BYTES, SegmentHead, record_end,
     seal_records, whole_sectors,
 };
 use super::identity::{FolderIdentity, Identity, io_error};
@@ -69,9 +69,9 @@ pub struct Log {
     file: Box<dyn File>,
     file_bytes: u64,
     /// The end of the last batch that was written.
-    end: Place,
+    end: WalPosition,
     /// The end of the last batch that was synced.
-    synced: Place,
+    synced: WalPosition,
     next_batch: u64,
     previous_checksum: u32,
     next_sequence: u64,
@@ -161,10 +161,10 @@ impl Log {
         let first_bytes = options.segment_bytes.min(FIRST_SEGMENT_BYTES);
         let prepared = prepare(&*disk, 1, first_bytes, FIRST_SEGMENT_BYTES, &AtomicBool::new(false));
         let (file, file_bytes) = prepared.map_err(|source| io_error(&*disk, "make the first segment", source))?;
-        let start = Place { segment: 1, offset: 0 };
+        let start = WalPosition { segment: 1, offset: 0 };
         let empty = WalkEnd { end: start, next_sequence: 1, segments: vec![(1, file_bytes)], ..WalkEnd::default() };
         let mut log = Self::after(empty, file, disk, folder, options, lock);
-        log.synced = Place::default(); // not even the head of the segment is there
+        log.synced = WalPosition::default(); // not even the head of the segment is there
         let begun = log.begin_base().and_then(|()| log.end_base(0));
         begun.map_err(|error| io_error(&*log.disk, "make the first segment", io::Error::other(error)))?;
         FolderIdentity { identity: identity.clone(), folder, format: newest(log.options.formats) }.write(&*log.disk)?;
@@ -355,7 +355,7 @@ impl Log {
             previous_checksum: self.previous_checksum,
         };
         let (head, checksum) = head.encode(self.folder, self.end);
-        let place = Place { offset: self.end.offset + BATCH_HEAD_BYTES as u64, ..self.end };
+        let place = WalPosition { offset: self.end.offset + BATCH_HEAD_BYTES as u64, ..self.end };
         seal_records(records, self.folder, place, first_sequence);
         self.scratch.clear();
         self.scratch.extend_from_slice(&head);
@@ -385,7 +385,7 @@ impl Log {
         self.file = file;
         self.file_bytes = file_bytes;
         let previous_end = self.end.offset;
-        self.end = Place { segment: number, offset: 0 };
+        self.end = WalPosition { segment: number, offset: 0 };
         if !is_base {
             self.write_head(false, previous_end)?;
         }

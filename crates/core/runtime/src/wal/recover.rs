@@ -22,7 +22,7 @@ use std::ops::ControlFlow;
 use super::disk::Disk;
 use super::error::{Damage, OpenError, segment_name, segment_number};
 use super::format::{
-    BATCH_HEAD_BYTES, BatchHead, BatchKind, Place, RecordAt, Records, SECTOR_BYTES, SegmentHead, is_zero, looks_torn,
+    BATCH_HEAD_BYTES, BatchHead, BatchKind, WalPosition, RecordAt, Records, SECTOR_BYTES, SegmentHead, is_zero, looks_torn,
 };
 use super::identity::io_error;
 use super::next_segment::PREPARE_BYTES;
@@ -32,7 +32,7 @@ pub enum Item<'a> {
     /// A segment begins.
     Segment(&'a SegmentHead),
     /// A complete batch begins.
-    Batch(Place, &'a BatchHead),
+    Batch(WalPosition, &'a BatchHead),
     /// A record of that batch.
     Record(RecordAt<'a>),
 }
@@ -52,7 +52,7 @@ pub struct Torn {
 #[derive(Clone, Debug, Default)]
 pub struct WalkEnd {
     /// The end of the last complete batch.
-    pub end: Place,
+    pub end: WalPosition,
     /// The number of the next batch.
     pub next_batch: u64,
     /// The checksum of the last batch.
@@ -110,7 +110,7 @@ impl<'d> Segments<'d> {
             }
         }
         let Some((&oldest, newer)) = bases.split_last() else {
-            let first = Place { segment: self.numbers.first().copied().unwrap_or(1), offset: 0 };
+            let first = WalPosition { segment: self.numbers.first().copied().unwrap_or(1), offset: 0 };
             return Err(Damage::at(first, "no segment with a compacted start is there").into());
         };
         for &number in newer {
@@ -134,7 +134,7 @@ impl<'d> Segments<'d> {
         let mut number = from;
         let (mut bytes, mut file_bytes) = self.read(number)?;
         let Some(mut head) = SegmentHead::decode(&bytes) else {
-            return Err(Damage::at(Place { segment: number, offset: 0 }, "the segment's head").into());
+            return Err(Damage::at(WalPosition { segment: number, offset: 0 }, "the segment's head").into());
         };
         let mut walked = WalkEnd {
             next_batch: head.first_batch,
@@ -148,7 +148,7 @@ impl<'d> Segments<'d> {
             self.check_head(&head, number, number == from, file_bytes, &walked)?;
             visit_or_stop(visit(Item::Segment(&head)))?;
             walked.segments.push((number, file_bytes));
-            walked.end = Place { segment: number, offset: SECTOR_BYTES as u64 };
+            walked.end = WalPosition { segment: number, offset: SECTOR_BYTES as u64 };
             let bad = loop {
                 match self.batch_at(&bytes, &walked, base_index) {
                     BatchAt::Batch(batch, checksum, body) => {
@@ -220,7 +220,7 @@ impl<'d> Segments<'d> {
         } else {
             return Ok(());
         };
-        Err(Damage::at(Place { segment: number, offset: 0 }, what).into())
+        Err(Damage::at(WalPosition { segment: number, offset: 0 }, what).into())
     }
 
     fn batch_at<'b>(&self, bytes: &'b [u8], walked: &WalkEnd, base_index: Option<u64>) -> BatchAt<'b> {
@@ -260,20 +260,20 @@ impl<'d> Segments<'d> {
     }
 
     /// Decides whether the bytes after `end` are a torn end or damage. `end` is in the last segment that has a head.
-    fn torn_end(&self, bytes: &[u8], end: Place, bad: Option<(Damage, bool)>) -> Result<Option<Torn>, WalkError> {
+    fn torn_end(&self, bytes: &[u8], end: WalPosition, bad: Option<(Damage, bool)>) -> Result<Option<Torn>, WalkError> {
         let rest = &bytes[end.offset as usize..];
         let mut torn_bytes = written_bytes(rest);
         let mut synced = self.last_synced(rest, end);
         let mut not_torn = bad.as_ref().is_some_and(|(_, looks_torn)| !looks_torn);
         for &number in self.numbers.iter().filter(|&&number| number > end.segment) {
             let (later, _) = self.read(number)?;
-            let start = Place { segment: number, offset: 0 };
+            let start = WalPosition { segment: number, offset: 0 };
             synced = synced.max(self.last_synced(&later, start));
             torn_bytes += written_bytes(&later);
             let sector = &later[..later.len().min(SECTOR_BYTES)];
             not_torn |= !is_zero(sector) && !looks_torn(sector);
             if SegmentHead::decode(&later).is_some() {
-                let gap = Place { segment: end.segment + 1, offset: 0 };
+                let gap = WalPosition { segment: end.segment + 1, offset: 0 };
                 return Err(Damage::at(gap, "the segment or its head is gone").into());
             }
         }
@@ -286,10 +286,10 @@ impl<'d> Segments<'d> {
     }
 
     /// The last place that any intact batch head in `bytes` calls synced.
-    fn last_synced(&self, bytes: &[u8], start: Place) -> Place {
-        let mut furthest = Place::default();
+    fn last_synced(&self, bytes: &[u8], start: WalPosition) -> WalPosition {
+        let mut furthest = WalPosition::default();
         for (index, sector) in bytes.chunks_exact(SECTOR_BYTES).enumerate() {
-            let place = Place { offset: start.offset + (index * SECTOR_BYTES) as u64, ..start };
+            let place = WalPosition { offset: start.offset + (index * SECTOR_BYTES) as u64, ..start };
             if let Some((head, _)) = BatchHead::decode(sector, self.folder, place) {
                 furthest = furthest.max(head.synced);
             }

@@ -17,7 +17,7 @@ use quorate_fleet_catalog::report::Probe;
 use quorate_fleet_catalog::stored::StoredMachine;
 use quorate_model::{Instant, NodeId};
 use quorate_protocols::gossip::Roles;
-use quorate_protocols::jlb::{Affinity, Fleet, Flow, Outlook, Packet, Reason, ServiceAddress, Stage, Transport};
+use quorate_protocols::jlb::{Affinity, Fleet, Flow, HostLoads, Packet, Reason, ServiceAddress, Stage, Transport};
 use quorate_runtime::clock;
 use tokio::sync::watch;
 
@@ -99,19 +99,19 @@ impl Edge {
 }
 
 /// A machine of an earlier release sends no news, and counts as reached.
-fn is_reached(fleet: &Fleet, outlook: &Outlook, node: NodeId) -> bool {
-    outlook.news(node).is_some() || fleet.machines().get(&node).is_some_and(|machine| !machine.greets)
+fn is_reached(fleet: &Fleet, host_loads: &HostLoads, node: NodeId) -> bool {
+    host_loads.news(node).is_some() || fleet.machines().get(&node).is_some_and(|machine| !machine.greets)
 }
 
 /// The addresses at which a packet would reach a server. A silent host `keeps` some for a while, since its
 /// agent may only be restarting while XDP delivers.
-fn served(fleet: &Fleet, outlook: &Outlook, keeps: impl Fn(NodeId, IpAddr) -> bool) -> BTreeSet<IpAddr> {
+fn served(fleet: &Fleet, host_loads: &HostLoads, keeps: impl Fn(NodeId, IpAddr) -> bool) -> BTreeSet<IpAddr> {
     let mut addresses = BTreeSet::new();
     for (host, machine) in fleet.machines().iter().filter(|(host, _)| fleet.is_host(**host)) {
-        let is_reached = is_reached(fleet, outlook, *host);
-        let has_connections = outlook.news(*host).map_or(machine.is_draining, |news| news.has_connections);
+        let is_reached = is_reached(fleet, host_loads, *host);
+        let has_connections = host_loads.news(*host).map_or(machine.is_draining, |news| news.has_connections);
         for service in &machine.services {
-            let listens = || !machine.is_draining && outlook.verdict(*host, service) != Some(Reason::NotListening);
+            let listens = || !machine.is_draining && host_loads.verdict(*host, service) != Some(Reason::NotListening);
             let is_served = || if is_reached { has_connections || listens() } else { keeps(*host, service.ip) };
             if !addresses.contains(&service.ip) && is_served() {
                 addresses.insert(service.ip);
@@ -124,9 +124,9 @@ fn served(fleet: &Fleet, outlook: &Outlook, keeps: impl Fn(NodeId, IpAddr) -> bo
 impl RunningRoles {
     pub(super) fn on_tick_of_ingress(&mut self) {
         let (Some(edge), Some(ingress)) = (&mut self.edge, &self.ingress) else { return };
-        let (fleet, outlook) = (&self.fleet, ingress.process.outlook());
-        let is_current = |node| outlook.news(node).is_some_and(|news| news.revision == fleet.revision());
-        let is_settled = |host| is_current(host) && outlook.news(host).is_some_and(|news| news.is_settled);
+        let (fleet, host_loads) = (&self.fleet, ingress.process.host_loads());
+        let is_current = |node| host_loads.news(node).is_some_and(|news| news.revision == fleet.revision());
+        let is_settled = |host| is_current(host) && host_loads.news(host).is_some_and(|news| news.is_settled);
         edge.knows_all = fleet.all_greet()
             && self.stored.missed(clock::wall_ms()).next().is_none()
             && fleet.with_role(Roles::HOST_AGENT).all(is_settled)
@@ -143,7 +143,7 @@ impl RunningRoles {
         edge.refusals_left = REFUSALS_MAX;
         edge.useless.values_mut().for_each(|ticks| *ticks += 1);
         let shares = |service: &ServiceAddress| {
-            let hosts = outlook.shares(fleet, service).into_iter().map(|(host, share)| (address_of(host), share));
+            let hosts = host_loads.shares(fleet, service).into_iter().map(|(host, share)| (address_of(host), share));
             Some((*service, Vec::from_iter(hosts))).filter(|(_, hosts)| !hosts.is_empty())
         };
         let flowless = fleet.services().keys().filter(|service| fleet.affinity(service) == Affinity::Datagram);
@@ -172,16 +172,16 @@ impl RunningRoles {
         let (Some(edge), Some(ingress), Some(network)) = (&mut self.edge, &self.ingress, &self.kernel.network) else {
             return;
         };
-        let (fleet, outlook, me) = (&self.fleet, ingress.process.outlook(), self.settings.address);
+        let (fleet, host_loads, me) = (&self.fleet, ingress.process.host_loads(), self.settings.address);
         let before = edge.wanted.borrow().clone();
-        let silent = fleet.with_role(Roles::HOST_AGENT).filter(|host| !is_reached(fleet, outlook, *host));
+        let silent = fleet.with_role(Roles::HOST_AGENT).filter(|host| !is_reached(fleet, host_loads, *host));
         edge.silent = silent.map(|host| (host, edge.silent.get(&host).copied().unwrap_or(self.ticks))).collect();
         let is_recent = |since: &u64| self.ticks - since < SILENT_TICKS;
         let keeps = |host, address| before.contains(&address) && edge.silent.get(&host).is_some_and(is_recent);
-        let mut able = &(&served(fleet, outlook, keeps) & &network.applied.addresses) - &network.applied.refused;
+        let mut able = &(&served(fleet, host_loads, keeps) & &network.applied.addresses) - &network.applied.refused;
         let mut why = "it reaches no host whose server listens there";
-        if !fleet.trackers().iter().any(|tracker| is_reached(fleet, outlook, *tracker)) {
-            let heard = Vec::from_iter(fleet.with_role(Roles::HOST_AGENT).filter_map(|host| outlook.news(host)));
+        if !fleet.trackers().iter().any(|tracker| is_reached(fleet, host_loads, *tracker)) {
+            let heard = Vec::from_iter(fleet.with_role(Roles::HOST_AGENT).filter_map(|host| host_loads.news(host)));
             let is_alone = heard.is_empty() || heard.iter().any(|news| news.reaches_tracker);
             able.retain(|address| before.contains(address) && !is_alone);
             why = if is_alone { "it reaches no tracker" } else { why };

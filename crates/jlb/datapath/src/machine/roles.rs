@@ -333,7 +333,9 @@ impl RunningRoles {
             DEPUTY => Some(&mut self.deputy).map(|it| it.step(input, now, &mut effects)),
             _ => self.egress.as_mut().map(|it| it.step(input, now, &mut effects)),
         };
-        effects.drain(..).for_each(|effect| self.carry_out(effect));
+        for effect in effects.drain(..) {
+ self.carry_out(effect);
+ }
         self.effects = effects;
     }
 
@@ -346,7 +348,11 @@ impl RunningRoles {
                     self.expiry.add(flow, clock::wall_ms());
                 }
             }
-            Effect::Record(Record::Removed(flow)) => self.kernel.maps().into_iter().for_each(|maps| maps.remove(&flow)),
+            Effect::Record(Record::Removed(flow)) => {
+ if let Some(maps) = self.kernel.maps() {
+ maps.remove(&flow);
+ }
+ }
             Effect::Send(to, Message::Peer(message)) => {
                 match &message {
                     PeerMessage::Forward(packet) | PeerMessage::Deliver(packet, _) => {
@@ -392,7 +398,7 @@ impl RunningRoles {
                 self.fleet = Arc::clone(fleet);
             }
             (LocalMessage::Heard(node, Some(news)), Some(edge), Some(ingress)) => {
-                let known = ingress.process.outlook().news(*node);
+                let known = ingress.process.host_loads().news(*node);
                 edge.has_news |= known.is_none_or(|known| known.verdicts != news.verdicts);
             }
             _ => {}

@@ -11,7 +11,7 @@ mod election;
 mod endpoint;
 mod ledger;
 mod reservation;
-mod roster;
+mod target_names;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -32,7 +32,7 @@ pub use self::election::{Lead, Term};
 pub(crate) use self::endpoint::{Endpoint, Found, Machine, Name};
 use self::ledger::Ledger;
 pub use self::reservation::Reservation;
-use self::roster::{Member, Roster};
+use self::target_names::{Member, TargetNames};
 pub use self::target::{Downfall, LiveTarget, TargetId};
 use self::waiting::{Mailboxes, Waiting};
 
@@ -49,7 +49,7 @@ pub struct Backend {
     /// The name of the service.
     name: Box<str>,
     /// Held while the targets change, and taken before `state`.
-    roster: Mutex<Roster>,
+    target_names: Mutex<TargetNames>,
     state: Mutex<State>,
     /// Lets a service without an experiment name its group without the lock.
     has_groups: AtomicBool,
@@ -101,7 +101,7 @@ impl Backend {
         };
         let backend = Arc::new_cyclic(|this| Self {
             name: name.into(),
-            roster: Mutex::default(),
+            target_names: Mutex::default(),
             state: Mutex::new(state),
             has_groups: AtomicBool::new(false),
             first_group: AtomicU64::new(0),
@@ -116,22 +116,22 @@ impl Backend {
     /// Follows a change of the service. A target keeps its state while it keeps its address, and its counters and id while it also keeps
     /// its group.
     pub fn configure(&self, service: &Service) {
-        let mut roster = self.roster.lock().unwrap_or_else(PoisonError::into_inner);
-        roster.configure(service);
-        self.seat(service, &roster.members(service));
+        let mut target_names = self.target_names.lock().unwrap_or_else(PoisonError::into_inner);
+        target_names.configure(service);
+        self.seat(service, &target_names.members(service));
     }
 
     /// Follows a change of the addresses of its names.
     pub(crate) fn follow_names(&self) {
-        let mut roster = self.roster.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(service) = roster.service.clone() {
-            self.seat(&service, &roster.members(&service));
+        let mut target_names = self.target_names.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(service) = target_names.service.clone() {
+            self.seat(&service, &target_names.members(&service));
         }
     }
 
     /// The names among its targets, which the caller looks up.
     pub(crate) fn names(&self) -> Vec<Arc<Name>> {
-        self.roster.lock().unwrap_or_else(PoisonError::into_inner).names.values().cloned().collect()
+        self.target_names.lock().unwrap_or_else(PoisonError::into_inner).names.values().cloned().collect()
     }
 
     fn seat(&self, service: &Service, members: &[Member<'_>]) {

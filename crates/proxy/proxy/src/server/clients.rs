@@ -23,13 +23,13 @@ pub struct Client {
     pub(crate) port: Option<Port>,
     /// Whether its handshake requires a client certificate.
     pub(crate) has_certificate: bool,
-    pub(super) _place: Place,
+    pub(super) _place: ClientSlot,
 }
 
 /// One of the `clients_max` places.
-pub(super) struct Place(Arc<Counters>);
+pub(super) struct ClientSlot(Arc<Counters>);
 
-impl Drop for Place {
+impl Drop for ClientSlot {
     fn drop(&mut self) {
         self.0.clients.fetch_sub(1, Relaxed);
     }
@@ -77,18 +77,18 @@ impl Counters {
         }
     }
 
-    pub(super) fn take_place(self: &Arc<Self>) -> Option<Place> {
+    pub(super) fn take_place(self: &Arc<Self>) -> Option<ClientSlot> {
         let taken =
             self.clients.fetch_update(Relaxed, Relaxed, |count| (count < self.clients_max).then_some(count + 1));
         if taken.is_err() {
             self.clients_max_reached.fetch_add(1, Relaxed);
         }
-        taken.ok().map(|_| Place(self.clone()))
+        taken.ok().map(|_| ClientSlot(self.clone()))
     }
 
     /// A place beyond the limit, for a connection that would otherwise be reset.
-    pub(super) fn force_place(self: &Arc<Self>) -> Place {
+    pub(super) fn force_place(self: &Arc<Self>) -> ClientSlot {
         self.clients.fetch_add(1, Relaxed);
-        Place(self.clone())
+        ClientSlot(self.clone())
     }
 }

@@ -20,7 +20,7 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, spawn_local};
 
-use super::clients::Place;
+use super::clients::ClientSlot;
 use super::port::{BACKLOG, Port};
 use crate::{Client, Served, Worker, transport};
 
@@ -122,7 +122,7 @@ impl Accepting {
         }
     }
 
-    fn serve(&mut self, socket: TcpStream, peer: SocketAddr, place: Place) {
+    fn serve(&mut self, socket: TcpStream, peer: SocketAddr, place: ClientSlot) {
         let (table, worker) = (self.worker.table(), self.worker.clone());
         let served = table.ports.get(&self.port).or_else(|| table.services.get(&*self.service));
         let (Some(served), Ok(local)) = (served.cloned(), socket.local_addr()) else { return };

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
-use quorate_runtime::wal::format::Place;
+use quorate_runtime::wal::format::WalPosition;
 use quorate_runtime::wal::inspect::{Row, Verdict, inspect, verify};
 use quorate_runtime::wal::{Folder, segment_name};
 use quorate_command_line::Output;
@@ -72,7 +72,7 @@ fn print_row(row: &Row, output: Output) -> anyhow::Result<()> {
     output.say(row, line)
 }
 
-fn at(place: &Place) -> String {
+fn at(place: &WalPosition) -> String {
     format!("{}:{}", segment_name(place.segment), place.offset)
 }
 

@@ -59,10 +59,10 @@ impl Substitutions {
         let mut filler = Filler { values: self.values()?, missing: BTreeSet::new() };
         let (name, written) = (file.display().to_string(), read_text(file)?);
         let text = if is_yaml(file, &written) {
-            let definition = yaml::parse(&written, &mut |text| filler.fill(text, Place::Text));
+            let definition = yaml::parse(&written, &mut |text| filler.fill(text, Surroundings::Text));
             printed(&definition.with_context(|| format!("{name} is not valid YAML"))?)
         } else {
-            filler.fill(&written, Place::Json)
+            filler.fill(&written, Surroundings::Json)
         };
         if !filler.missing.is_empty() {
             let missing = Vec::from_iter(filler.missing).join(", ");
@@ -86,7 +86,7 @@ impl Substitutions {
         // SAM's values often refer to resources. One whose reference has no value counts as missing.
         let mut references = Filler { values: Some(values.clone()), missing: BTreeSet::new() };
         for (name, value) in written {
-            let filled = value.as_str().map(|text| references.fill(text, Place::Text).into()).unwrap_or(value);
+            let filled = value.as_str().map(|text| references.fill(text, Surroundings::Text).into()).unwrap_or(value);
             if std::mem::take(&mut references.missing).is_empty() {
                 values.insert(name, filled);
             }
@@ -206,7 +206,7 @@ struct Filler {
 
 /// What surrounds a substitution.
 #[derive(Clone, Copy, PartialEq)]
-enum Place {
+enum Surroundings {
     Text,
     /// The source of JSON, outside its strings. A value goes there as it is, so that it can be a number or a list.
     Json,
@@ -214,7 +214,7 @@ enum Place {
 }
 
 impl Filler {
-    fn fill(&mut self, text: &str, mut place: Place) -> String {
+    fn fill(&mut self, text: &str, mut place: Surroundings) -> String {
         let (mut filled, mut rest) = (String::new(), text);
         let mut is_escaped = false;
         while let Some(next) = rest.chars().next() {
@@ -224,8 +224,8 @@ impl Filler {
                 continue;
             }
             place = match (place, next) {
-                (Place::Json, '"') => Place::JsonString,
-                (Place::JsonString, '"') if !is_escaped => Place::Json,
+                (Surroundings::Json, '"') => Surroundings::JsonString,
+                (Surroundings::JsonString, '"') if !is_escaped => Surroundings::Json,
                 _ => place,
             };
             is_escaped = next == '\\' && !is_escaped;
@@ -236,7 +236,7 @@ impl Filler {
     }
 
     /// If `text` begins with something to replace: what takes its place, and the text after it.
-    fn replace<'t>(&mut self, text: &'t str, place: Place) -> Option<(String, &'t str)> {
+    fn replace<'t>(&mut self, text: &'t str, place: Surroundings) -> Option<(String, &'t str)> {
         if let Some(after) = text.strip_prefix("$${").or_else(|| text.strip_prefix("${!")) {
             let kept = if self.values.is_some() { "${" } else { &text[..3] };
             return Some((kept.to_owned(), after));
@@ -252,7 +252,7 @@ impl Filler {
             return None;
         };
         let plain = value.as_str().filter(|_| encoded.is_none()).map_or_else(|| value.to_string(), str::to_owned);
-        let replacement = if place == Place::JsonString { escaped(plain) } else { plain };
+        let replacement = if place == Surroundings::JsonString { escaped(plain) } else { plain };
         Some((replacement, &rest[end + 1..]))
     }
 }

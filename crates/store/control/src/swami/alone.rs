@@ -33,7 +33,7 @@ impl State {
         next.last_node_number = next.last_node_number.max(node.0);
         next.nodes = [(node, Registered { addresses, added: revision, wanted })].into();
         next.moves.clear();
-        next.purposes.clear();
+        next.node_roles.clear();
         self.numbers().for_each(|number| next.remember_copies(number, self.wanted_copies(number)));
         self.nodes.keys().for_each(|old| next.placement.forget_node(*old));
         next.trust = super::trust::Trust::default(); // the new cluster has a CA of its own

@@ -10,7 +10,7 @@ use quorate_model::NodeId;
 use super::keyspaces::NewKeyspace;
 use super::moves::Step;
 use super::placement::PlacementCommand;
-use super::purpose::Purpose;
+use super::roles::NodeRoles;
 use super::refusal::Refusal;
 use super::shard::ReshardStep;
 use super::system::{Addresses, Chain, Founded, State};
@@ -102,7 +102,7 @@ pub enum Command {
     /// Record a zone, or rebalance. From feature level 12 on.
     Placement(PlacementCommand),
     /// Record what a node is for. From feature level 13 on.
-    Purpose(NodeId, Purpose),
+    NodeRoles(NodeId, NodeRoles),
     /// Record how many bytes the keyspaces with these numbers hold. From feature level 13 on.
     Sizes(Vec<(u32, u64)>),
     /// Create a keyspace.

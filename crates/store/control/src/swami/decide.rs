@@ -21,7 +21,7 @@
 //!
 //! A node is *wanted* if it is in service, has the role that the keyspace needs and, during a move, is one of the move's targets. So a member is replaced before it leaves, and
 //! the chain has at most one complete copy more than its wanted length. While writes wait, a node that is not wanted may join too,
-//! as far as `purpose` allows.
+//! as far as their roles allow.
 //! A node is *dead* when its lease has expired and its timeout is over. A member whose last word to this swami is that it has no data is no copy, and is not responsive.
 //!
 //! **Why no write is acknowledged on too few disks.** A commit needs the disk of every member, and a member leaves only while more than the

@@ -19,7 +19,7 @@ use alloc::vec::Vec;
 
 use quorate_model::NodeId;
 
-use super::purpose::Roles;
+use super::roles::Roles;
 use super::system::{State, Wanted};
 
 /// The sizes at which a log survives the loss of two members, and of one.

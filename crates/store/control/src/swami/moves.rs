@@ -32,7 +32,7 @@ use alloc::vec::Vec;
 use quorate_model::NodeId;
 
 use super::keyspaces::{DEFAULT, Keyspace, Replication};
-use super::purpose::{Roles, role_for};
+use super::roles::{Roles, role_for};
 use super::refusal::Refusal;
 use super::system::{Answer, CHAIN_LENGTH_MAX, State};
 pub use duty::Pass;

@@ -85,7 +85,7 @@ impl State {
         Ok(Answer::Done { revision: self.raise_revision_for(node) })
     }
 
-    /// Raises the revision after the node's wanted status or its purpose has changed, and returns it.
+    /// Raises the revision after the node's wanted status or its roles have changed, and returns it.
     pub(super) fn raise_revision_for(&mut self, node: NodeId) -> u64 {
         let revision = self.next_revision();
         // Pending changes of this node's chains were decided on its old status, and must be refused.
@@ -113,7 +113,7 @@ impl State {
         for node in left {
             self.nodes.remove(&node);
             self.placement.forget_node(node);
-            self.purposes.remove(&node);
+            self.node_roles.remove(&node);
         }
     }
 }

@@ -22,7 +22,7 @@ use quorate_model::NodeId;
 
 use super::keyspaces::Replication;
 use super::placement::Part;
-use super::purpose::Roles;
+use super::roles::Roles;
 use super::system::{State, Wanted};
 
 /// Why a node cannot be removed now.

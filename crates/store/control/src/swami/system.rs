@@ -18,7 +18,7 @@
 //! | `Lead` | makes a member the head, which affects no lease | the chain is unknown; the node is not a member, or is the head |
 //! | `TakeOver` | raises the revision of every chain, so that late changes of earlier swamis are refused | |
 //! | `Level` | raises the feature level, which never falls | |
-//! | `Rest`, `Wake` | record on which nodes a keyspace is idle: see `rest` | |
+//! | `Rest`, `Wake` | record on which nodes a keyspace is idle: see `sleep` | |
 //! | `Picture` | records which nodes and links are in trouble: see `picture` | |
 //! | `Change` | changes a chain's [`Configuration`] | the chain's revision is not the expected one; the change is invalid |
 //!
@@ -42,7 +42,7 @@ use super::keyspaces::{Keyspace, Replication};
 use super::moves::Move;
 use super::picture::Picture;
 use super::placement::Placement;
-use super::purpose::Purpose;
+use super::roles::NodeRoles;
 use super::refusal::{Refusal, check, check_len};
 use super::shard::Resharding;
 use super::trust::Trust;
@@ -149,8 +149,8 @@ pub struct State {
     pub settings: Arc<Settings>,
     /// Zones, and what may be rebalanced. Encoded from feature level 12 on.
     pub placement: Placement,
-    /// The nodes whose purpose is not the default one. Encoded from feature level 13 on.
-    pub(super) purposes: BTreeMap<NodeId, Purpose>,
+    /// The nodes whose roles are not the default ones. Encoded from feature level 13 on.
+    pub(super) node_roles: BTreeMap<NodeId, NodeRoles>,
     /// The bytes of the keyspaces that count, or have counted, for a user's quota. Encoded from feature level 13 on.
     pub(super) sizes: BTreeMap<u32, u64>,
     /// The nodes and links that are in trouble. Encoded from feature level 15 on.
@@ -337,7 +337,7 @@ impl Machine for System {
             Command::Trust(command) => state.change_trust(command),
             Command::Settings(change) => state.change_settings(change),
             Command::Placement(command) => state.change_placement(command),
-            Command::Purpose(node, purpose) => state.set_purpose(*node, *purpose),
+            Command::NodeRoles(node, node_roles) => state.set_node_roles(*node, *node_roles),
             Command::Sizes(sizes) => state.set_sizes(sizes),
             Command::Picture(picture) => state.set_picture(picture),
             Command::Create(wish) => state.create(wish, &[]),

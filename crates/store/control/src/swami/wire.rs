@@ -60,7 +60,7 @@ impl Wire for State {
             self.placement.encode(out);
         }
         if Feature::NodeRoles.is_on(self.level) {
-            self.purposes.encode(out);
+            self.node_roles.encode(out);
         }
         if Feature::Tenants.is_on(self.level) {
             self.sizes.encode(out);
@@ -97,7 +97,7 @@ impl Wire for State {
             least_copies: if Feature::LeastCopies.is_on(level) { Wire::decode(input)? } else { BTreeMap::new() },
             settings: if Feature::ClusterSettings.is_on(level) { Wire::decode(input)? } else { Arc::default() },
             placement: if Feature::Zones.is_on(level) { Wire::decode(input)? } else { Placement::default() },
-            purposes: if Feature::NodeRoles.is_on(level) { Wire::decode(input)? } else { BTreeMap::new() },
+            node_roles: if Feature::NodeRoles.is_on(level) { Wire::decode(input)? } else { BTreeMap::new() },
             sizes: if Feature::Tenants.is_on(level) { Wire::decode(input)? } else { BTreeMap::new() },
             picture: if Feature::Mesh.is_on(level) { Wire::decode(input)? } else { Picture::default() },
             voters: if Feature::DefaultConsensus.is_on(level) { Wire::decode(input)? } else { None },
@@ -134,7 +134,7 @@ wire_enum! { Command, "system command",
     50 => Trust(command),
     60 => Settings(change),
     70 => Placement(command),
-    71 => Purpose(node, purpose),
+    71 => NodeRoles(node, node_roles),
     72 => Sizes(sizes),
     73 => CreateAvoiding(wish, down),
     80 => Picture(picture),

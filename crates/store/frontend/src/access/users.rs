@@ -179,8 +179,8 @@ impl Users {
         let began = clock::now();
         sleep(TERM_WITH_DRIFT).await;
         let is_alive = || {
-            let roster = self.topology.membership.as_ref().map(Membership::roster);
-            roster.is_some_and(|roster| roster.get(node).is_some_and(|known| known.standing == Standing::Alive))
+            let known_nodes = self.topology.membership.as_ref().map(Membership::known_nodes);
+            known_nodes.is_some_and(|known_nodes| known_nodes.get(node).is_some_and(|known| known.standing == Standing::Alive))
         };
         while matches!(status, Status::Prepared(_))
             && is_alive()

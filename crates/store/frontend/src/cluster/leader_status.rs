@@ -19,7 +19,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use quorate_kv::Span;
 use quorate_model::NodeId;
-use quorate_node::keyspace::{Hindrance, Refusal, Status, View};
+use quorate_node::keyspace::{NotServing, Refusal, Status, View};
 use quorate_node::membership::Standing;
 use quorate_node::metrics::Metrics;
 use tokio::sync::{Notify, watch};
@@ -107,9 +107,9 @@ impl LeaderStatus {
                 Err(refusal @ Refusal::Behind) => refusal,
                 Err(refusal) => return Err(refusal.into()),
             };
-            let hindrance =
-                self.topology.decided().await.ok().and_then(|cluster| cluster.hindrance(self.topology.me()));
-            let problem = match hindrance.filter(Hindrance::is_trouble) {
+            let reason =
+                self.topology.decided().await.ok().and_then(|cluster| cluster.why_not_serving(self.topology.me()));
+            let problem = match reason.filter(NotServing::is_trouble) {
                 Some(trouble) => Some(trouble.to_string()),
                 None if status.has_part || !self.detector.has_had_leader.load(Ordering::Relaxed) => {
                     Some(refusal.to_string())
@@ -167,9 +167,9 @@ impl LeaderStatus {
     /// the requests that are sent to members will show it.
     fn reaches_member(&self) -> bool {
         let Some(membership) = &self.topology.membership else { return true };
-        let (directory, roster) = (self.topology.mounts.directory(), membership.roster());
+        let (directory, known_nodes) = (self.topology.mounts.directory(), membership.known_nodes());
         let is_there = |node: &NodeId| {
-            roster.get(*node).is_some_and(|known| matches!(known.standing, Standing::Alive | Standing::Suspected))
+            known_nodes.get(*node).is_some_and(|known| matches!(known.standing, Standing::Alive | Standing::Suspected))
                 && !self.topology.is_unreached(*node)
         };
         // A node that has just left the chain may still find itself among the members.

@@ -77,7 +77,7 @@ impl Topology {
     /// The nodes that do not run, as far as gossip knows.
     #[must_use]
     pub fn down(&self) -> Vec<NodeId> {
-        self.membership.as_ref().map(Membership::roster).unwrap_or_default().down(clock::now())
+        self.membership.as_ref().map(Membership::known_nodes).unwrap_or_default().down(clock::now())
     }
 
     /// How long a request waits for its answer.
@@ -252,7 +252,7 @@ impl Topology {
 
     /// Whether the node has stopped answering gossip, or is suspected of that; or no work gets to it or through it.
     pub(crate) fn is_silent(&self, node: NodeId) -> bool {
-        self.membership.as_ref().is_some_and(|membership| membership.roster().is_silent(node))
+        self.membership.as_ref().is_some_and(|membership| membership.known_nodes().is_silent(node))
             || self.is_unreached(node)
             || !self.state().works(node)
     }
@@ -265,12 +265,12 @@ impl Topology {
     /// Waits until a node falls silent, but at least for `min`. What is silent already does not count: the node may only get no datagrams,
     /// and a distant one may be slow to dial.
     pub(crate) async fn until_silent(&self, node: NodeId, min: Duration) {
-        let roster = self.membership.as_ref().map(Membership::watch).filter(|roster| !roster.borrow().is_silent(node));
+        let known_nodes = self.membership.as_ref().map(Membership::watch).filter(|known_nodes| !known_nodes.borrow().is_silent(node));
         let links = self.silent_links.clone().filter(|links| !links.borrow().contains(&node));
         let directory = Some(self.mounts.directory()).filter(|directory| directory.borrow().state.works(node));
         let suspected = async {
             tokio::time::sleep(SILENT_AFTER).await;
-            roster?.wait_for(|roster| roster.is_silent(node)).await.ok().map(drop)
+            known_nodes?.wait_for(|known_nodes| known_nodes.is_silent(node)).await.ok().map(drop)
         };
         if !min.is_zero() {
             tokio::time::sleep(min).await;

@@ -7,7 +7,7 @@ use quorate_kv::Revision;
 use quorate_node::keyspace::View;
 
 use super::delivery::{DELIVERIES_MAX, Delivery, Step, Steps};
-use super::{HubState, Place};
+use super::{HubState, WatcherId};
 
 /// After how many changes the batches enter their queues, at the end of a revision, and other tasks get a turn.
 const FAN_OUT_MAX: usize = 4_096;
@@ -19,7 +19,7 @@ pub(super) struct FanOut {
     /// How many changes were read since the batches last entered their queues.
     count: usize,
     /// The watchers whose batches have yet to enter their queues.
-    places: Vec<Place>,
+    places: Vec<WatcherId>,
 }
 
 impl HubState {
@@ -75,7 +75,7 @@ impl HubState {
     }
 
     /// Adds an event to the batches of the current watchers that want it. Returns how many watchers its key has.
-    fn deliver(&mut self, revision: Revision, mut delivery: Delivery<'_>, places: &mut Vec<Place>) -> usize {
+    fn deliver(&mut self, revision: Revision, mut delivery: Delivery<'_>, places: &mut Vec<WatcherId>) -> usize {
         let Self { current, streams, .. } = self;
         let mut watcher_count = 0;
         current.each(&delivery.key(), |place| {
@@ -105,7 +105,7 @@ impl HubState {
 
     /// Moves the batches of the watchers in `places` to their queues. A watcher whose queue is full falls behind
     /// instead.
-    fn fill_queues(&mut self, places: &mut Vec<Place>, reached: Revision) {
+    fn fill_queues(&mut self, places: &mut Vec<WatcherId>, reached: Revision) {
         for (stream, watch_id) in places.drain(..) {
             let Some(outbox) = self.streams.get_mut(&stream) else { continue }; // the stream was closed meanwhile
             let is_full = outbox.is_full();

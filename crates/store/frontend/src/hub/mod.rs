@@ -45,7 +45,7 @@ pub(crate) use subscription::Subscription;
 const STATUS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Identifies a watcher: the number of its stream, and its watch id.
-type Place = (u64, i64);
+type WatcherId = (u64, i64);
 
 /// All watchers of one keyspace at one gateway.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ struct HubState {
     fan_out: Option<FanOut>,
     /// The newest known revision. A watch "from now on" begins after it.
     newest: Revision,
-    current: SpanIndex<Place>,
+    current: SpanIndex<WatcherId>,
     streams: BTreeMap<u64, Outbox>,
     next_stream: u64,
     /// Whether the keyspace has been asked for its status at least once.

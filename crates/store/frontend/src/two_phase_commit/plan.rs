@@ -13,17 +13,17 @@ use crate::error::Error;
 /// A transaction whose conditions and operations are replaced by their places.
 #[derive(Debug)]
 pub(super) struct Plan {
-    compare: Vec<Place>,
+    compare: Vec<BranchIndex>,
     success: Vec<Step>,
     failure: Vec<Step>,
 }
 
 /// The number of a keyspace, and an index into the conditions or operations of its branch.
-type Place = (u32, usize);
+type BranchIndex = (u32, usize);
 
 #[derive(Debug)]
 enum Step {
-    Op(Place),
+    Op(BranchIndex),
     Inner(Plan),
 }
 

@@ -1,6 +1,6 @@
-//! The key `roles`, and what a node tells the cluster about its purpose.
+//! The key `roles`, and what a node tells the cluster about its roles.
 
-use quorate_control::swami::purpose::{Purpose, Roles};
+use quorate_control::swami::roles::{NodeRoles, Roles};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -19,13 +19,13 @@ pub enum NodeRole {
 impl Config {
     /// What this node is for.
     #[must_use]
-    pub fn purpose(&self) -> Purpose {
+    pub fn node_roles(&self) -> NodeRoles {
         let bit = |role: &NodeRole| match role {
             NodeRole::Store => Roles::STORE,
             NodeRole::Workflow => Roles::WORKFLOW,
         };
         let roles = self.roles.iter().flatten().map(bit).reduce(Roles::and);
-        Purpose { roles: roles.unwrap_or(Purpose::default().roles), calls: digest_of_calls(&self.workflows) }
+        NodeRoles { roles: roles.unwrap_or(NodeRoles::default().roles), calls: digest_of_calls(&self.workflows) }
     }
 }
 

@@ -6,7 +6,7 @@
 mod admission;
 mod disk_shortage;
 mod gossip;
-mod hindrance;
+mod not_serving;
 mod lessor;
 mod log_adapter;
 mod metrics;
@@ -32,7 +32,7 @@ use quorate_storage::{DiskTable, KEY_BYTES_MAX};
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub use gossip::{GossipAdapter, is_counted_by, is_of_replica};
-pub use hindrance::Hindrance;
+pub use not_serving::NotServing;
 pub use log_adapter::{AdapterOptions, Founding, KeyspaceSide, LogAdapter, OrderedBy, Schedule, SecondaryKeyspace};
 pub use metrics::LoopMetrics;
 pub(crate) use metrics::STORE_RUNS_HELP;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{Roster, Standing};
+use super::{KnownNodes, Standing};
 
-impl Roster {
+impl KnownNodes {
     /// From 1 for an idle cluster to below 0 for one that would be overloaded. Nodes count as equally large.
     pub(super) fn headroom(&self) -> f64 {
         let running = self.iter().filter(|(_, entry)| matches!(entry.standing, Standing::Alive | Standing::Suspected));

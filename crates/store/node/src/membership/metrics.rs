@@ -8,15 +8,15 @@ use super::{Membership, Standing};
 impl Membership {
     /// Adds the metrics to the page for Prometheus.
     pub fn put_metrics(&self, page: &mut Page) {
-        let roster = self.roster();
+        let known_nodes = self.known_nodes();
         for standing in Standing::ALL {
             page.labelled(&[("standing", standing.name())], |page| {
                 let help = "Nodes by how they stand, as far as this node knows.";
-                page.gauge("quorate_gossip_members", help, roster.count(standing));
+                page.gauge("quorate_gossip_members", help, known_nodes.count(standing));
             });
         }
         let help = "The share of the cluster's processors that would be free without its largest zone.";
-        page.gauge("quorate_headroom_ratio", help, roster.headroom());
+        page.gauge("quorate_headroom_ratio", help, known_nodes.headroom());
         page.gauge("quorate_gossip_health_signs", "Signs that this node hears badly; 0 is well.", self.health_signs());
         page.gauge("quorate_gossip_rumours", "Rumours that this node tells.", &self.0.gauges.rumours);
 

@@ -1,7 +1,7 @@
 //! Membership: which nodes exist, where they are and what they report about themselves, as gossip spreads it.
 //!
 //! ```text
-//!  encrypted UDP <--> DatagramHost { gossip::Member } --> roster --> /v1/nodes, `quorate node list`
+//!  encrypted UDP <--> DatagramHost { gossip::Member } --> known nodes --> /v1/nodes, `quorate node list`
 //!  (peer port)              ^            |                   |-----> /metrics
 //!  requests: leave, set keys,      the epoch, in a file      +-----> changes, for code that acts on them
 //!  connection came up
@@ -21,7 +21,7 @@ mod headroom;
 mod load;
 mod metrics;
 mod resolver;
-mod roster;
+mod known_nodes;
 mod thread;
 
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ use quorate_runtime::datagram::{DatagramMetrics, PAYLOAD_BYTES_MAX, RecordFile};
 use quorate_runtime::wal::{Disk, Folder};
 use tokio::sync::{mpsc, oneshot, watch};
 
-pub use roster::{Change, Changes, Roster, RosterEntry, Standing};
+pub use known_nodes::{Change, Changes, KnownNodes, KnownNode, Standing};
 
 use crate::config::{Config, GossipKey, key_ring};
 
@@ -56,7 +56,7 @@ pub struct Membership(Arc<Shared>);
 struct Shared {
     me: NodeId,
     cluster: String,
-    roster: watch::Receiver<Roster>,
+    known_nodes: watch::Receiver<KnownNodes>,
     requests: mpsc::Sender<Request>,
     datagrams: Arc<DatagramMetrics>,
     gauges: Arc<Gauges>,
@@ -68,7 +68,7 @@ struct Gauges {
     /// See [`quorate_protocols::gossip::Health`].
     health_signs: AtomicU32,
     rumours: AtomicU64,
-    /// When the last datagram of each node in the roster arrived.
+    /// When the last datagram of each known node arrived.
     heard: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
@@ -114,7 +114,7 @@ impl Membership {
         let ring = key_ring(&config.cluster, &config.gossip_keys)?;
 
         let seeds = config.members.iter().map(|member| NodeId(member.id));
-        let (publish, roster) = watch::channel(Roster::of(seeds, clock::now()));
+        let (publish, known_nodes) = watch::channel(KnownNodes::of(seeds, clock::now()));
         let (requests, received) = mpsc::channel(REQUESTS_LEN_MAX);
         let gauges = Arc::<Gauges>::default();
         let others = config.others().map(|member| (NodeId(member.id), member.peer.clone())).collect();
@@ -140,7 +140,7 @@ impl Membership {
             return Err(ended.await.ok().and_then(Result::err).unwrap_or_else(|| anyhow!("gossip did not start")));
         };
         let ended = async { ended.await.unwrap_or_else(|_| Err(anyhow!("gossip broke an invariant"))) };
-        Ok((Self(Arc::new(Shared { me, cluster: config.cluster.clone(), roster, requests, datagrams, gauges })), ended))
+        Ok((Self(Arc::new(Shared { me, cluster: config.cluster.clone(), known_nodes, requests, datagrams, gauges })), ended))
     }
 
     /// This node.
@@ -151,20 +151,20 @@ impl Membership {
 
     /// All nodes that this one knows, as of now.
     #[must_use]
-    pub fn roster(&self) -> Roster {
-        self.0.roster.borrow().clone()
+    pub fn known_nodes(&self) -> KnownNodes {
+        self.0.known_nodes.borrow().clone()
     }
 
-    /// Follows the roster: each change publishes a new one.
+    /// Follows the known nodes: each change publishes them again.
     #[must_use]
-    pub fn watch(&self) -> watch::Receiver<Roster> {
-        self.0.roster.clone()
+    pub fn watch(&self) -> watch::Receiver<KnownNodes> {
+        self.0.known_nodes.clone()
     }
 
     /// Follows the standing of each node: first of all nodes that are known, then each change.
     #[must_use]
     pub fn changes(&self) -> Changes {
-        Changes::of(self.0.roster.clone())
+        Changes::of(self.0.known_nodes.clone())
     }
 
     /// The counters of the UDP socket.
@@ -222,7 +222,7 @@ impl Membership {
 /// The gossip member of this node, after it has replayed its records.
 fn member(config: &Config, addresses: Addresses, records: &RecordFile) -> Member {
     let profile = Profile {
-        roles: config.purpose().roles.and(Roles::GATEWAY),
+        roles: config.node_roles().roles.and(Roles::GATEWAY),
         zone: config.zone.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         ..Profile::at(addresses)

@@ -1,4 +1,4 @@
-//! The thread of membership: it hosts the gossip member and publishes the member's changes in the roster.
+//! The thread of membership: it hosts the gossip member and publishes the member's changes in the known nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, UdpSocket};
@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout_at};
 
 use super::load::LoadMeter;
-use super::roster::{Roster, Standing};
+use super::known_nodes::{KnownNodes, Standing};
 use super::{Gauges, Request, resolver};
 
 /// How often the load is measured.
@@ -37,7 +37,7 @@ pub(super) struct Inputs {
     pub others: BTreeMap<NodeId, String>,
     /// The address at which other nodes reach this one. If it is a name, it may resolve only later, or to another address.
     pub own_name: String,
-    pub publish: watch::Sender<Roster>,
+    pub publish: watch::Sender<KnownNodes>,
     pub gauges: Arc<Gauges>,
 }
 
@@ -97,8 +97,8 @@ struct Gossip {
     located: BTreeSet<NodeId>,
     host: DatagramHost<Member>,
     load: LoadMeter,
-    roster: Roster,
-    publish: watch::Sender<Roster>,
+    known_nodes: KnownNodes,
+    publish: watch::Sender<KnownNodes>,
     gauges: Arc<Gauges>,
 }
 
@@ -118,10 +118,10 @@ impl Gossip {
                 located.insert(node);
             }
         }
-        let roster = publish.borrow().clone();
-        let configured = roster.iter().map(|(node, _)| node).collect();
+        let known_nodes = publish.borrow().clone();
+        let configured = known_nodes.iter().map(|(node, _)| node).collect();
         let host = DatagramHost::start(Pid::gossip(me.0), member, records, datagrams);
-        let mut gossip = Self { me, configured, located, host, load, roster, publish, gauges };
+        let mut gossip = Self { me, configured, located, host, load, known_nodes, publish, gauges };
         gossip.publish_changes();
         let _ = started.send(metrics); // fails if the caller stopped waiting; then no handle exists, and the thread ends
         Ok(gossip)
@@ -133,13 +133,13 @@ impl Gossip {
         }
         let was_located = !self.located.insert(node);
         self.host.datagrams_mut().set_address(node, address);
-        if was_located || self.roster.get(node).is_some_and(|known| known.standing != Standing::Alive) {
+        if was_located || self.known_nodes.get(node).is_some_and(|known| known.standing != Standing::Alive) {
             self.host.tell(LocalMessage::Connected(node).into()); // what was sent to the node so far went astray
         }
     }
 
     fn set_own_address(&mut self, address: SocketAddr) {
-        let own = self.roster.get(self.me).and_then(|known| known.profile.clone());
+        let own = self.known_nodes.get(self.me).and_then(|known| known.profile.clone());
         let Some(own) = own.filter(|own| own.addresses.peer != address) else { return };
         let mut profile = (*own).clone();
         if profile.addresses.client.ip() == profile.addresses.peer.ip() {
@@ -157,12 +157,12 @@ impl Gossip {
     }
 
     fn on_heard(&self, senders: Vec<NodeId>) {
-        let known = senders.into_iter().filter(|node| self.roster.get(*node).is_some());
+        let known = senders.into_iter().filter(|node| self.known_nodes.get(*node).is_some());
         self.gauges.heard().extend(known.map(|node| (node, clock::now())));
     }
 
     fn report_load(&mut self) {
-        let own = self.roster.get(self.me).and_then(|known| known.profile.clone());
+        let own = self.known_nodes.get(self.me).and_then(|known| known.profile.clone());
         if let (Some(own), Some(load_per_mille)) = (own, self.load.changed()) {
             let mut profile = (*own).clone();
             profile.load_per_mille = load_per_mille;
@@ -170,7 +170,7 @@ impl Gossip {
         }
     }
 
-    /// Takes the member's changes into the roster and publishes that. Returns whether the member has completed the last request.
+    /// Takes the member's changes into the known nodes and publishes those. Returns whether the member has completed the last request.
     fn publish_changes(&mut self) -> bool {
         let (mut is_done, mut has_changed) = (false, false);
         while let Some(message) = self.host.take_output() {
@@ -188,7 +188,7 @@ impl Gossip {
             }
         }
         if has_changed {
-            self.publish.send_replace(self.roster.clone());
+            self.publish.send_replace(self.known_nodes.clone());
         }
         let member = self.host.process();
         self.gauges.health_signs.store(member.health().signs(), Ordering::Relaxed);
@@ -198,8 +198,8 @@ impl Gossip {
 
     fn learn(&mut self, fact: &Fact) {
         let now = clock::now();
-        let before = self.roster.get(fact.node).map(|known| (known.standing, known.incarnation.epoch));
-        self.roster.learn(fact, now);
+        let before = self.known_nodes.get(fact.node).map(|known| (known.standing, known.incarnation.epoch));
+        self.known_nodes.learn(fact, now);
         let standing = Standing::from(&fact.standing);
         if before != Some((standing, fact.incarnation.epoch)) && fact.node != self.me {
             let Fact { node, incarnation, .. } = fact;
@@ -216,7 +216,7 @@ impl Gossip {
 
     fn forget(&mut self, node: NodeId) {
         let is_configured = self.configured.contains(&node);
-        self.roster.forget(node, is_configured, clock::now());
+        self.known_nodes.forget(node, is_configured, clock::now());
         self.gauges.heard().remove(&node);
         if !is_configured {
             self.host.datagrams_mut().forget(node);
@@ -227,7 +227,7 @@ impl Gossip {
     /// in pings, so a datagram that arrives from a node afterwards counts as that node's acknowledgement.
     async fn leave(&mut self) {
         let is_up = |standing| matches!(standing, Standing::Alive | Standing::Suspected);
-        let others = self.roster.iter().filter(|(node, known)| *node != self.me && is_up(known.standing));
+        let others = self.known_nodes.iter().filter(|(node, known)| *node != self.me && is_up(known.standing));
         let wanted = others.count().min(LEAVE_ACKS_LEN);
         let until = Instant::now() + LEAVE_ACK_TIMEOUT;
         let mut acknowledged = BTreeSet::new();

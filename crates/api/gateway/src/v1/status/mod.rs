@@ -204,7 +204,7 @@ pub(super) fn beyond_first_nodes() -> String {
 /// wait. A node that was removed is not even asked, although it votes until another one takes its place.
 fn alive_in_gossip(frontend: &Frontend, answered: &[(u32, OwnStatus)]) -> BTreeSet<u32> {
     let Some(membership) = &frontend.membership else { return BTreeSet::new() };
-    let roster = membership.roster();
+    let roster = membership.known_nodes();
     let alive = roster.iter().filter(|(_, known)| known.standing == Standing::Alive);
     let mut alive: BTreeSet<_> = alive.map(|(node, _)| node.0).collect();
     for (node, _) in answered {

@@ -33,7 +33,7 @@ impl Member {
             let Incarnation { epoch, count } = own.incarnation;
             let incarnation = Incarnation { epoch, count: count + 1 };
             self.declare(Fact { node: self.me, incarnation, standing: Standing::Left }, cx);
-            let others = self.roster.iter().filter(|fact| fact.is_up());
+            let others = self.table.iter().filter(|fact| fact.is_up());
             let mut others: Vec<_> = others.map(|fact| fact.node).collect();
             for _ in 0..self.spread_max() {
                 if others.is_empty() {
@@ -50,7 +50,7 @@ impl Member {
     /// Answers the request to leave once the rumour has ended, or if there is nobody to tell.
     pub(super) fn report_left(&mut self, cx: &mut Context<'_, Self>) {
         if let Some(asker) = self.leaving
-            && (!self.rumours.is_spreading(self.me) || self.roster.up_len() == 0)
+            && (!self.rumours.is_spreading(self.me) || self.table.up_len() == 0)
         {
             self.leaving = None;
             cx.send(asker, LocalMessage::Done.into());
@@ -89,7 +89,7 @@ impl Member {
 
     fn forget_one(&mut self, node: NodeId, cx: &mut Context<'_, Self>) {
         self.departed.remove(&node);
-        self.roster.forget(node);
+        self.table.forget(node);
         self.rumours.end(node);
         if let Some(observer) = self.observer {
             cx.send(observer, LocalMessage::Forgotten(node).into());

@@ -1,6 +1,6 @@
 //! Exchange: members regularly compare all their facts, so that they converge whatever was lost.
 //!
-//! A whole roster does not fit a datagram, and rosters rarely differ. So members compare summaries of parts. A part is a range of members,
+//! A whole member table does not fit a datagram, and member tables rarely differ. So members compare summaries of parts. A part is a range of members,
 //! with a digest over the facts about them. Where digests are equal, nobody answers. Where they differ, a long part is split, and the
 //! shorter parts are compared. Of a short part, one member offers all its facts, and the other returns its greater ones. Each message is a
 //! datagram and needs no other one to have arrived. So members store nothing in between, and the next comparison finds what was lost. If
@@ -47,7 +47,7 @@ impl Member {
     }
 
     pub(super) fn on_exchange(&mut self, cx: &mut Context<'_, Self>) {
-        let others = self.roster.iter().filter(|fact| fact.is_up() && fact.node != self.me);
+        let others = self.table.iter().filter(|fact| fact.is_up() && fact.node != self.me);
         let others: Vec<_> = others.map(|fact| fact.node).collect();
         let lost = self.lost();
         for group in [others, lost] {
@@ -67,14 +67,14 @@ impl Member {
         let dead = self
             .departed
             .keys()
-            .filter(|node| self.roster.get(**node).is_some_and(|fact| fact.standing == Standing::Dead));
-        let strangers = self.seeds.iter().filter(|seed| **seed != self.me && self.roster.get(**seed).is_none());
+            .filter(|node| self.table.get(**node).is_some_and(|fact| fact.standing == Standing::Dead));
+        let strangers = self.seeds.iter().filter(|seed| **seed != self.me && self.table.get(**seed).is_none());
         dead.chain(strangers).copied().collect()
     }
 
     pub(super) fn compare_with(&mut self, partner: NodeId, cx: &mut Context<'_, Self>) {
         if !self.breaks(Mutant::NeverCompares) {
-            let all = self.roster.part(ALL.0, ALL.1);
+            let all = self.table.part(ALL.0, ALL.1);
             cx.send(cx.peer(partner), PeerMessage::Compare(Vec::from([all])).into());
         }
     }
@@ -83,16 +83,16 @@ impl Member {
         let mut parts = Vec::new();
         let mut answer_count = 0;
         for part in theirs {
-            if self.roster.part(part.first, part.last) == *part || answer_count >= self.options.answers_len_max {
+            if self.table.part(part.first, part.last) == *part || answer_count >= self.options.answers_len_max {
                 continue;
             }
-            let facts = self.roster.between(part.first, part.last);
+            let facts = self.table.between(part.first, part.last);
             if facts.len() <= 1 || (facts.len() <= OFFER_LEN_MAX && self.fits(facts)) {
                 answer_count += 1;
                 let facts = facts.to_vec();
                 cx.send(from, PeerMessage::Offer { first: part.first, last: part.last, facts }.into());
             } else {
-                parts.extend(self.roster.split(part.first, part.last, SPLIT_LEN));
+                parts.extend(self.table.split(part.first, part.last, SPLIT_LEN));
             }
         }
         self.compare_parts(from, &parts, answer_count, cx);
@@ -117,10 +117,10 @@ impl Member {
         let above = |held: &&Arc<Fact>| {
             theirs.iter().find(|fact| fact.node == held.node).is_none_or(|fact| held.rank() > fact.rank())
         };
-        let facts: Vec<_> = self.roster.between(first, last).iter().filter(above).cloned().collect();
+        let facts: Vec<_> = self.table.between(first, last).iter().filter(above).cloned().collect();
         let messages = self.pack(facts);
         if messages.len() > self.options.answers_len_max {
-            return self.compare_parts(from, &self.roster.split(first, last, SPLIT_LEN), 0, cx);
+            return self.compare_parts(from, &self.table.split(first, last, SPLIT_LEN), 0, cx);
         }
         for facts in messages {
             cx.send(from, PeerMessage::Give(facts).into());

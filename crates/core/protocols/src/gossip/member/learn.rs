@@ -32,7 +32,7 @@ impl Member {
         if fact.node == self.me {
             return self.refute(fact, cx);
         }
-        let Some(held) = self.roster.get(fact.node) else { return self.meet(fact, source, cx) };
+        let Some(held) = self.table.get(fact.node) else { return self.meet(fact, source, cx) };
         if fact.rank() > held.rank() {
             self.rumour(fact);
             self.accept(Arc::clone(fact), cx);
@@ -45,7 +45,7 @@ impl Member {
 
     /// Learns of a new member. Dead ones are ignored: there is no fact to correct, and forgotten members stay forgotten.
     fn meet(&mut self, fact: &Arc<Fact>, source: Source, cx: &mut Context<'_, Self>) {
-        if !fact.is_up() || self.roster.len() >= self.options.members_len_max {
+        if !fact.is_up() || self.table.len() >= self.options.members_len_max {
             return;
         }
         match source {
@@ -65,8 +65,8 @@ impl Member {
         if self.suspicions.remove(&node).is_some() {
             cx.stop(Timer::Suspicion(node));
         }
-        let was_up = self.roster.get(node).is_some_and(|held| held.is_up());
-        self.roster.put(Arc::clone(&fact));
+        let was_up = self.table.get(node).is_some_and(|held| held.is_up());
+        self.table.put(Arc::clone(&fact));
         if fact.is_up() {
             self.departed.remove(&node);
             if !was_up && node != self.me && !self.unprobed.is_empty() {
@@ -87,7 +87,7 @@ impl Member {
 
     /// Suspects `node`, which did not answer us.
     pub(super) fn suspect(&mut self, node: NodeId, cx: &mut Context<'_, Self>) {
-        let Some(held) = self.roster.get(node).cloned() else { return };
+        let Some(held) = self.table.get(node).cloned() else { return };
         if !self.own().is_up() {
             return; // a member that leaves does not judge others
         }
@@ -127,7 +127,7 @@ impl Member {
 
     fn set_suspicion(&mut self, node: NodeId, cx: &mut Context<'_, Self>) {
         // The members that could confirm: all but us, the suspect, and the one that suspects already.
-        let wanted = self.roster.up_len().saturating_sub(3).min(CONFIRMATIONS_MAX);
+        let wanted = self.table.up_len().saturating_sub(3).min(CONFIRMATIONS_MAX);
         let shortest = self.stretched(self.options.round * self.options.suspicion_rounds * self.doublings());
         let Some(suspicion) = self.suspicions.get_mut(&node) else { return };
         let lasts = suspicion::lasts(shortest, suspicion.by.len() - 1, wanted);
@@ -137,7 +137,7 @@ impl Member {
     }
 
     pub(super) fn on_suspicion_over(&mut self, node: NodeId, cx: &mut Context<'_, Self>) {
-        let Some(held) = self.roster.get(node).cloned() else { return };
+        let Some(held) = self.table.get(node).cloned() else { return };
         let wait = self.stretched(self.options.round);
         let Some(suspicion) = self.suspicions.get_mut(&node) else { return }; // it died, left or refuted
         if cx.now - suspicion.due > self.options.reply_after {
@@ -152,7 +152,7 @@ impl Member {
 
     /// Our fact about ourselves.
     pub(super) fn own(&self) -> &Arc<Fact> {
-        self.roster.get(self.me).expect("a member that has started holds a fact about itself")
+        self.table.get(self.me).expect("a member that has started holds a fact about itself")
     }
 
     /// Another member has a fact about us that we did not make. Unless we left, we declare that we are alive, with a greater fact.

@@ -101,7 +101,7 @@ impl Member {
     fn next_target(&mut self, cx: &mut Context<'_, Self>) -> Option<NodeId> {
         loop {
             if self.unprobed.is_empty() {
-                let others = self.roster.iter().filter(|fact| fact.is_up() && fact.node != self.me);
+                let others = self.table.iter().filter(|fact| fact.is_up() && fact.node != self.me);
                 self.unprobed = others.map(|fact| fact.node).collect();
             }
             if self.unprobed.is_empty() {
@@ -110,7 +110,7 @@ impl Member {
             let target = *cx.choose(&self.unprobed);
             self.unprobed.retain(|node| *node != target);
             // A member that died or left since the list was made is skipped. A new list has only live ones, so the loop ends.
-            if self.roster.get(target).is_some_and(|fact| fact.is_up()) {
+            if self.table.get(target).is_some_and(|fact| fact.is_up()) {
                 return Some(target);
             }
         }
@@ -119,7 +119,7 @@ impl Member {
     pub(super) fn on_ping(&mut self, from: Pid, asked: Instant, news: &News, cx: &mut Context<'_, Self>) {
         self.learn_all(news, Source::Rumour, cx);
         self.acknowledge(from, self.me, asked, cx);
-        if self.roster.get(from.node).is_none() {
+        if self.table.get(from.node).is_none() {
             self.compare_with(from.node, cx); // with a stranger, so that both get to know each other
         }
     }
@@ -164,7 +164,7 @@ impl Member {
         let mut silent = BTreeSet::new();
         if !self.breaks(Mutant::AsksNoHelp) {
             let others =
-                self.roster.iter().filter(|fact| fact.is_alive() && fact.node != self.me && fact.node != target);
+                self.table.iter().filter(|fact| fact.is_alive() && fact.node != self.me && fact.node != target);
             let mut others: Vec<_> = others.map(|fact| fact.node).collect();
             while silent.len() < self.options.helpers_len && !others.is_empty() {
                 let helper = *cx.choose(&others);

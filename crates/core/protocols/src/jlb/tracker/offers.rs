@@ -60,13 +60,13 @@ impl<D: FlowDirectory> Tracker<D> {
 
     fn next_offer(&mut self, flow: Flow, offers: Offers, cx: &mut Context<'_, Self>) {
         let Some(fleet) = &self.fleet else { return };
-        let hosts = self.outlook.usable(fleet.hosts_of(&flow.service), &flow.service);
+        let hosts = self.host_loads.usable(fleet.hosts_of(&flow.service), &flow.service);
         let avoids_all = hosts.iter().all(|host| self.avoided.contains(host));
         let next = match fleet.affinity(&flow.service) {
             // A client moves if its host has no room. One that is only late keeps it.
             Affinity::Client if !offers.has_met_silence && offers.hops() < self.options.hops_max as usize => {
                 let untried = hosts.iter().filter(|host| !offers.made.iter().any(|(offer, _)| offer.host == **host));
-                self.outlook.home(&Vec::from_iter(untried.copied()), &flow).map(|host| (host, true))
+                self.host_loads.home(&Vec::from_iter(untried.copied()), &flow).map(|host| (host, true))
             }
             _ if offers.is_last => None,
             _ => self.next_host(&flow, &hosts, &offers, cx),
@@ -96,10 +96,10 @@ impl<D: FlowDirectory> Tracker<D> {
         let is_tried = |host: &NodeId| !is_endless && offers.made.iter().any(|(offer, _)| offer.host == *host);
         let untried =
             hosts.iter().copied().filter(|host| (avoids_all || !self.avoided.contains(host)) && !is_tried(host));
-        let untried = self.outlook.fittest(&Vec::from_iter(untried), &flow.service);
-        let verdict = untried.first().and_then(|host| self.outlook.verdict(*host, &flow.service));
+        let untried = self.host_loads.fittest(&Vec::from_iter(untried), &flow.service);
+        let verdict = untried.first().and_then(|host| self.host_loads.verdict(*host, &flow.service));
         let rejections = offers.made.iter().filter(|(offer, _)| hosts.contains(&offer.host));
-        let weighed = |host, load: Load| (load.reason, (u64::from(load.flows) << 16) / self.outlook.weight(host), host);
+        let weighed = |host, load: Load| (load.reason, (u64::from(load.flows) << 16) / self.host_loads.weight(host), host);
         let least_loaded = rejections.filter_map(|(offer, load)| Some(weighed(offer.host, (*load)?))).min();
         let has_hops = is_endless || offers.hops() + 1 < self.options.hops_max as usize;
         match least_loaded {
@@ -111,11 +111,11 @@ impl<D: FlowDirectory> Tracker<D> {
             Some((Reason::Limit, _, host)) if !has_hops => Some((host, true)),
             _ if untried.is_empty() => None,
             // Without news all hosts are alike, and an exploration tries each.
-            _ if !self.outlook.is_known() => Some((*cx.choose(&untried), !has_hops)),
+            _ if !self.host_loads.is_known() => Some((*cx.choose(&untried), !has_hops)),
             // If the best hosts are known to be unfit, asking them first would only bring rejections.
             _ => {
                 let ticket = xxh3_64_with_seed(&self.sequence.to_le_bytes(), flow.digest());
-                Some((self.outlook.draw(&untried, ticket)?, !has_hops || verdict.is_some()))
+                Some((self.host_loads.draw(&untried, ticket)?, !has_hops || verdict.is_some()))
             }
         }
     }
@@ -144,7 +144,7 @@ impl<D: FlowDirectory> Tracker<D> {
         let Some((_, heard)) = open.filter(|(open, _)| *open == offer) else { return };
         *heard = load;
         if let Some(load) = load {
-            self.outlook.on_rejected(offer.host, flow.service, load.reason);
+            self.host_loads.on_rejected(offer.host, flow.service, load.reason);
         } else {
             self.avoided.insert(offer.host);
             cx.set(Timer::Pardon(offer.host), exactly(AVOIDED_FOR));

@@ -51,7 +51,7 @@ impl<D: FlowDirectory> Tracker<D> {
             return;
         }
         self.fleet = Some(Arc::clone(&fleet));
-        self.outlook.on_fleet(&fleet);
+        self.host_loads.on_fleet(&fleet);
         let before = before.unwrap_or_default();
         if !fleet.revision().is_amended() && !self.options.breaks(Mutant::NeverDoubts) {
             self.doubt(Arc::clone(&before), cx);

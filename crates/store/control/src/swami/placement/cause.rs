@@ -18,7 +18,7 @@ use quorate_model::NodeId;
 
 use super::super::keyspaces::Replication;
 use super::super::picture::{Trouble, Unfit};
-use super::super::purpose::Roles;
+use super::super::roles::Roles;
 use super::super::system::State;
 use super::Part;
 

@@ -18,7 +18,7 @@
 //! and 4, which keep the head: the default keyspace, which has the leases and is often the largest, and the decisions of two-phase
 //! commit. The head of the default keyspace does not count in row 5.
 //!
-//! A node takes only what fits its `purpose`. For a shard of workflows, it also needs the same settings for calls as the shard's head.
+//! A node takes only what fits its roles. For a shard of workflows, it also needs the same settings for calls as the shard's head.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -31,7 +31,7 @@ use quorate_model::{NodeId, wire_enum, wire_struct};
 use quorate_protocols::chain::Change;
 
 use super::super::keyspaces::Keyspace;
-use super::super::purpose::{Roles, role_for};
+use super::super::roles::{Roles, role_for};
 use super::super::system::{CHAIN_LENGTH_MAX, State};
 use super::zones::without;
 
@@ -205,14 +205,14 @@ impl<'a> Layout<'a> {
         self.chains.insert(shift.keyspace, shift.after.clone());
     }
 
-    /// The takers, those with the least load first. Of many nodes with the same zone and purpose it has just enough that one of them is outside any chain.
+    /// The takers, those with the least load first. Of many nodes with the same zone and roles it has just enough that one of them is outside any chain.
     fn candidates(&self) -> Vec<NodeId> {
         let mut nodes = Vec::from_iter(self.takers.iter().copied());
         nodes.sort_by_key(|node| self.loads.of(*node));
         let mut counts = BTreeMap::<_, u32>::new();
         nodes.retain(|node| {
             let Some(zone) = self.state.zone_of(*node) else { return true };
-            let count = counts.entry((zone, self.state.purpose(*node))).or_default();
+            let count = counts.entry((zone, self.state.node_roles(*node))).or_default();
             *count += 1;
             *count <= CHAIN_LENGTH_MAX + 1
         });

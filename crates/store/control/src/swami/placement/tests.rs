@@ -1,5 +1,5 @@
 mod hot;
-mod purposes;
+mod node_roles;
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -14,7 +14,7 @@ use quorate_protocols::chain::Change;
 use super::super::decide::{Decision, Observed, decide};
 use super::super::keyspaces::{NewKeyspace, Replication};
 use super::super::picture::{Trouble, Unfit};
-use super::super::purpose::{self, Purpose, Roles};
+use super::super::roles::{self, NodeRoles, Roles};
 use super::super::refusal::Refusal;
 use super::super::system::{Addresses, Answer, Command, Founded, State, System};
 use super::rebalancer::{CALM, JOIN_TIME_MAX, SHUNNED_MIN};

@@ -39,7 +39,7 @@ mod lull;
 mod member;
 mod metrics;
 mod moving;
-mod narrator;
+mod decision_events;
 mod notices;
 mod observation;
 mod options;

@@ -1,4 +1,4 @@
-//! What a node proposes about [placement](quorate_control::swami::placement): its own purpose and zone, and on the leader's node, the next
+//! What a node proposes about [placement](quorate_control::swami::placement): its own roles and zone, and on the leader's node, the next
 //! shift, or the move that gives a restored keyspace its copies back.
 
 use std::collections::BTreeSet;
@@ -27,13 +27,13 @@ impl Placer {
         Self { me, zone, rebalancer: None }
     }
 
-    /// What this node knows and `state` lacks: its purpose, its zone, or that the cluster is new.
+    /// What this node knows and `state` lacks: its roles, its zone, or that the cluster is new.
     pub fn news(&self, state: &State, founding: &Founding) -> Option<Command> {
         if !Feature::Zones.is_on(state.level) || !state.nodes.contains_key(&self.me) {
             return None;
         }
-        if Feature::NodeRoles.is_on(state.level) && state.purpose(self.me) != founding.purpose {
-            return Some(Command::Purpose(self.me, founding.purpose));
+        if Feature::NodeRoles.is_on(state.level) && state.node_roles(self.me) != founding.node_roles {
+            return Some(Command::NodeRoles(self.me, founding.node_roles));
         }
         if state.zone_of(self.me).unwrap_or_default() != self.zone {
             return Some(Command::Placement(PlacementCommand::Zone(self.me, self.zone.clone())));

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate_control::cluster::SYSTEM_KEYSPACE;
-use quorate_control::swami::purpose::Purpose;
+use quorate_control::swami::roles::NodeRoles;
 use quorate_control::swami::{self, Addresses, Answer, Command, Founded, Query};
 use quorate_events::{Kind, Notice};
 use quorate_model::{Instant, NodeId, Pid};
@@ -20,7 +20,7 @@ use quorate_runtime::host::AdapterContext;
 use quorate_runtime::net::Levels;
 
 use super::super::{Cluster, Directory, DirectorySender, Own, Refusal, ReplyTo};
-use super::narrator::{self, Narrator};
+use super::decision_events::{self, DecisionEvents};
 use super::placement::Placer;
 use super::{Role, drains};
 
@@ -56,7 +56,7 @@ pub struct Founding {
     /// The zone of this node; empty if it names none.
     pub zone: String,
     /// What this node is for.
-    pub purpose: Purpose,
+    pub node_roles: NodeRoles,
 }
 
 impl Founding {
@@ -100,7 +100,7 @@ pub(super) struct SystemAdapter {
     directory: DirectorySender,
     /// The feature levels that the nodes support.
     levels: Arc<Levels>,
-    narrator: Narrator,
+    decision_events: DecisionEvents,
     placer: Placer,
     /// The node that has last led the log, as far as this node knows.
     leader: Option<NodeId>,
@@ -130,7 +130,7 @@ impl SystemAdapter {
             token_next: clock::wall_ms() << 20,
             directory,
             levels,
-            narrator: Narrator::at_start(),
+            decision_events: DecisionEvents::at_start(),
             leader: None,
         }
     }
@@ -190,7 +190,7 @@ impl SystemAdapter {
     pub fn on_message(&mut self, message: swami::Message) {
         let message = match message {
             swami::Message::Log(log::Message::Local(message)) => message,
-            swami::Message::Explained(explanation) => return self.narrator.on_explanation(explanation),
+            swami::Message::Explained(explanation) => return self.decision_events.on_explanation(explanation),
             _ => return, // a message for a process
         };
         let (token, answer) = match message {
@@ -224,7 +224,7 @@ impl SystemAdapter {
         let Some(log) = log_of(self.me, cx) else { return };
         let is_founded = log.machine().state().revision > 0;
         let is_member = log.members().nodes().contains(&self.me);
-        // The purpose and the zone come first, since a new node gets work once it has an address for clients.
+        // The roles and the zone come first, since a new node gets work once it has an address for clients.
         let news = self.placer.news(log.machine().state(), &self.founding);
         let news = news.or_else(|| self.address_change(log.machine().state()));
         if self.own_token.is_none() && cx.now >= self.own_request_due {
@@ -287,7 +287,7 @@ impl SystemAdapter {
         self.known_version = known;
         let published = self.published();
         let state = newer(&published, log);
-        let notices = self.narrator.notices(&published, state, log.status().leads);
+        let notices = self.decision_events.notices(&published, state, log.status().leads);
         // A removed node that is still a member of the log stays connected, because its vote may be needed to replace it as a member.
         let members = log.members().nodes();
         let is_needed = |node: &NodeId| state.nodes.contains_key(node) || members.contains(node);
@@ -335,7 +335,7 @@ impl SystemAdapter {
         let can_vote = |node| !log.members().nodes().contains(&node) || log.is_confirmed_by(node);
         let is_reachable = |node| node == self.me || (self.reachable.contains(&node) && can_vote(node));
         if let Some(nodes) = log.machine().state().electorate(log.members().nodes(), is_reachable) {
-            let notice = narrator::of_voters(log.members().nodes(), &nodes);
+            let notice = decision_events::of_voters(log.members().nodes(), &nodes);
             let next = NextMembers { nodes, instead_of: Some(log.members().since()) };
             self.request_own(Request::Members(next), cx);
             self.members_request = self.own_token.map(|token| (token, notice));

@@ -1,4 +1,4 @@
-//! The casts of our protocols: instances that the tests, `quorate check` and `quorate simulate` share.
+//! The models of our protocols: casts that the tests, `quorate check` and `quorate simulate` share.
 
 use quorate_model::{Instant, NodeId, Pid};
 

@@ -1,4 +1,4 @@
-//! The roster: all nodes that this one knows, with the standing of each, and the changes of these standings.
+//! All nodes that this one knows, with the standing of each, and the changes of these standings.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -61,7 +61,7 @@ impl From<&gossip::Standing> for Standing {
 
 /// What this node knows about another one.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct RosterEntry {
+pub struct KnownNode {
     /// Its standing.
     pub standing: Standing,
     /// The incarnation that this standing belongs to.
@@ -74,22 +74,22 @@ pub struct RosterEntry {
 
 /// All nodes by number: the configured ones, and those that gossip has reported. Cloning is cheap, because clones share their content.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Roster(OrdMap<NodeId, RosterEntry>);
+pub struct KnownNodes(OrdMap<NodeId, KnownNode>);
 
-impl Roster {
-    /// A roster of the configured nodes, before gossip has reported any.
+impl KnownNodes {
+    /// The configured nodes, before gossip has reported any.
     pub(super) fn of(configured: impl IntoIterator<Item = NodeId>, now: Instant) -> Self {
         Self(configured.into_iter().map(|node| (node, unknown(now))).collect())
     }
 
     /// The entry of `node`.
     #[must_use]
-    pub fn get(&self, node: NodeId) -> Option<&RosterEntry> {
+    pub fn get(&self, node: NodeId) -> Option<&KnownNode> {
         self.0.get(&node)
     }
 
     /// All nodes, in the order of their numbers.
-    pub fn iter(&self) -> impl Iterator<Item = (NodeId, &RosterEntry)> {
+    pub fn iter(&self) -> impl Iterator<Item = (NodeId, &KnownNode)> {
         self.0.iter().map(|(node, known)| (*node, known))
     }
 
@@ -108,7 +108,7 @@ impl Roster {
     /// The nodes that should get no new keyspace, since they do not run.
     #[must_use]
     pub fn down(&self, now: Instant) -> Vec<NodeId> {
-        let is_down = |entry: &RosterEntry| match entry.standing {
+        let is_down = |entry: &KnownNode| match entry.standing {
             Standing::Alive | Standing::Suspected => false,
             Standing::Dead | Standing::Left => true,
             Standing::Unknown => now.since(entry.news_at) > UNKNOWN_TIME_MAX,
@@ -120,7 +120,7 @@ impl Roster {
         let before = self.0.get(&fact.node).and_then(|known| known.profile.clone());
         let profile = fact.profile().cloned().or(before);
         let standing = Standing::from(&fact.standing);
-        self.0.insert(fact.node, RosterEntry { standing, incarnation: fact.incarnation, profile, news_at: now });
+        self.0.insert(fact.node, KnownNode { standing, incarnation: fact.incarnation, profile, news_at: now });
     }
 
     pub(super) fn forget(&mut self, node: NodeId, is_configured: bool, now: Instant) {
@@ -132,8 +132,8 @@ impl Roster {
     }
 }
 
-fn unknown(now: Instant) -> RosterEntry {
-    RosterEntry { standing: Standing::Unknown, incarnation: Incarnation::default(), profile: None, news_at: now }
+fn unknown(now: Instant) -> KnownNode {
+    KnownNode { standing: Standing::Unknown, incarnation: Incarnation::default(), profile: None, news_at: now }
 }
 
 /// A node has another standing now, or the same standing in a later epoch.
@@ -147,17 +147,17 @@ pub struct Change {
     pub incarnation: Incarnation,
 }
 
-/// Follows the changes of a roster, beginning with one change for each node that is known at first. A reader that is slow sees only the
+/// Follows the changes of the known nodes, beginning with one change for each node that is known at first. A reader that is slow sees only the
 /// last of several changes of a node: nothing is queued for it.
 pub struct Changes {
-    roster: watch::Receiver<Roster>,
-    compared: Roster,
+    known_nodes: watch::Receiver<KnownNodes>,
+    compared: KnownNodes,
     changes: VecDeque<Change>,
 }
 
 impl Changes {
-    pub(super) fn of(roster: watch::Receiver<Roster>) -> Self {
-        let mut this = Self { roster, compared: Roster::default(), changes: VecDeque::new() };
+    pub(super) fn of(known_nodes: watch::Receiver<KnownNodes>) -> Self {
+        let mut this = Self { known_nodes, compared: KnownNodes::default(), changes: VecDeque::new() };
         this.compare();
         this
     }
@@ -168,14 +168,14 @@ impl Changes {
             if let Some(change) = self.changes.pop_front() {
                 return Some(change);
             }
-            self.roster.changed().await.ok()?;
+            self.known_nodes.changed().await.ok()?;
             self.compare();
         }
     }
 
-    /// Compares the roster with the one that was compared last.
+    /// Compares the known nodes with those that were compared last.
     fn compare(&mut self) {
-        let now = self.roster.borrow_and_update().clone();
+        let now = self.known_nodes.borrow_and_update().clone();
         for item in self.compared.0.diff(&now.0) {
             let (node, known) = match item {
                 DiffItem::Add(node, known) => (*node, known),
@@ -189,7 +189,7 @@ impl Changes {
     }
 }
 
-fn is_change(old: &RosterEntry, new: &RosterEntry) -> bool {
+fn is_change(old: &KnownNode, new: &KnownNode) -> bool {
     (old.standing, old.incarnation.epoch) != (new.standing, new.incarnation.epoch)
 }
 
@@ -214,10 +214,10 @@ mod tests {
 
     #[test]
     fn only_a_new_standing_or_epoch_is_a_change() {
-        let (sender, receiver) = watch::channel(Roster::of([NodeId(1), NodeId(2)], Instant(0)));
+        let (sender, receiver) = watch::channel(KnownNodes::of([NodeId(1), NodeId(2)], Instant(0)));
         let mut changes = Changes::of(receiver);
         assert_eq!(found(&mut changes), [(1, Standing::Unknown, 0), (2, Standing::Unknown, 0)]);
-        let learn = |fact: Fact| sender.send_modify(|roster| roster.learn(&fact, Instant(1)));
+        let learn = |fact: Fact| sender.send_modify(|known_nodes| known_nodes.learn(&fact, Instant(1)));
         learn(fact(1, 1, 0, alive()));
         learn(fact(3, 1, 0, alive()));
         assert_eq!(found(&mut changes), [(1, Standing::Alive, 1), (3, Standing::Alive, 1)]);
@@ -232,16 +232,16 @@ mod tests {
 
     #[test]
     fn a_dead_node_keeps_its_profile_until_it_is_forgotten() {
-        let mut roster = Roster::of([NodeId(1)], Instant(0));
+        let mut known_nodes = KnownNodes::of([NodeId(1)], Instant(0));
         for node in [1, 2] {
-            roster.learn(&fact(node, 1, 0, alive()), Instant(1));
-            roster.learn(&fact(node, 1, 0, gossip::Standing::Dead), Instant(2));
-            assert!(roster.get(NodeId(node)).is_some_and(|known| known.profile.is_some()));
+            known_nodes.learn(&fact(node, 1, 0, alive()), Instant(1));
+            known_nodes.learn(&fact(node, 1, 0, gossip::Standing::Dead), Instant(2));
+            assert!(known_nodes.get(NodeId(node)).is_some_and(|known| known.profile.is_some()));
         }
-        assert_eq!(roster.count(Standing::Dead), 2);
-        roster.forget(NodeId(1), true, Instant(3));
-        roster.forget(NodeId(2), false, Instant(3));
-        assert_eq!(roster.get(NodeId(1)).map(|known| known.standing), Some(Standing::Unknown));
-        assert_eq!(roster.iter().count(), 1);
+        assert_eq!(known_nodes.count(Standing::Dead), 2);
+        known_nodes.forget(NodeId(1), true, Instant(3));
+        known_nodes.forget(NodeId(2), false, Instant(3));
+        assert_eq!(known_nodes.get(NodeId(1)).map(|known| known.standing), Some(Standing::Unknown));
+        assert_eq!(known_nodes.iter().count(), 1);
     }
 }

@@ -1,4 +1,4 @@
-//! The roster: the greatest fact about each member, in the order of the nodes' numbers.
+//! The member table: the greatest fact about each member, in the order of the nodes' numbers.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -10,12 +10,12 @@ use super::message::Part;
 
 /// A sorted list and not a tree, since it is read far more often than it grows, and each of ten thousand members has one.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
-pub(super) struct Roster {
+pub(super) struct MemberTable {
     facts: Vec<Arc<Fact>>,
     up_len: usize,
 }
 
-impl Roster {
+impl MemberTable {
     fn place(&self, node: NodeId) -> Result<usize, usize> {
         self.facts.binary_search_by_key(&node, |fact| fact.node)
     }
@@ -94,13 +94,13 @@ mod tests {
     use super::super::fact::{Incarnation, Standing};
     use super::*;
 
-    fn roster(nodes: impl IntoIterator<Item = u32>) -> Roster {
-        let mut roster = Roster::default();
+    fn table(nodes: impl IntoIterator<Item = u32>) -> MemberTable {
+        let mut table = MemberTable::default();
         for node in nodes {
             let incarnation = Incarnation { epoch: 1, count: 0 };
-            roster.put(Arc::new(Fact { node: NodeId(node), incarnation, standing: Standing::Dead }));
+            table.put(Arc::new(Fact { node: NodeId(node), incarnation, standing: Standing::Dead }));
         }
-        roster
+        table
     }
 
     const ALL: (NodeId, NodeId) = (NodeId(0), NodeId(u32::MAX));
@@ -108,9 +108,9 @@ mod tests {
     #[test]
     fn the_parts_of_a_part_cover_it_and_sum_up_to_it() {
         for len in [0, 1, 2, 15, 16, 17, 100, 1000] {
-            let roster = roster((0..len).map(|node| node * 7 + 3));
-            let whole = roster.part(ALL.0, ALL.1);
-            let parts = roster.split(ALL.0, ALL.1, 16);
+            let table = table((0..len).map(|node| node * 7 + 3));
+            let whole = table.part(ALL.0, ALL.1);
+            let parts = table.split(ALL.0, ALL.1, 16);
             assert!(parts.len() <= 16 && !parts.is_empty());
             assert_eq!((parts[0].first, parts[parts.len() - 1].last), ALL);
             assert!(parts.windows(2).all(|pair| pair[0].last.0 + 1 == pair[1].first.0), "no gap, no overlap");
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn a_part_with_another_fact_has_another_digest() {
-        let (one, other) = (roster([1, 2, 3]), roster([1, 2, 4]));
+        let (one, other) = (table([1, 2, 3]), table([1, 2, 4]));
         assert_ne!(one.part(ALL.0, ALL.1), other.part(ALL.0, ALL.1));
         assert_eq!(one.part(NodeId(1), NodeId(2)), other.part(NodeId(1), NodeId(2)));
         assert!(one.between(NodeId(3), NodeId(1)).is_empty(), "a part that ends before it begins");

@@ -13,7 +13,7 @@ use quorate_protocols::chain::{Change, Configuration};
 
 /// See the module.
 #[derive(Default)]
-pub(super) struct Narrator {
+pub(super) struct DecisionEvents {
     /// What this node's swami has last proposed for each chain. It proposes one change at a time, but may do so before the one before
     /// was told.
     explanations: BTreeMap<u32, Vec<Explanation>>,
@@ -24,7 +24,7 @@ pub(super) struct Narrator {
 /// How many proposals are remembered for a chain.
 const EXPLANATIONS_LEN_MAX: usize = 8;
 
-impl Narrator {
+impl DecisionEvents {
     pub fn at_start() -> Self {
         Self { is_outdated: true, ..Self::default() }
     }
@@ -361,26 +361,26 @@ mod tests {
     }
 
     /// Applies a change as a swami would that has this finding.
-    fn propose(system: &mut System, narrator: &mut Narrator, change: Change, finding: Option<Finding>) {
+    fn propose(system: &mut System, events: &mut DecisionEvents, change: Change, finding: Option<Finding>) {
         let revision = system.state().chains[&0].revision;
-        narrator.on_explanation(Explanation { chain: 0, revision, change, finding });
+        events.on_explanation(Explanation { chain: 0, revision, change, finding });
         system.apply(0, &Command::Change { chain: 0, change, expected: revision });
     }
 
-    fn told(narrator: &mut Narrator, before: &State, system: &System, leads: bool) -> Vec<String> {
-        narrator.notices(before, system.state(), leads).iter().map(Notice::sentence).collect()
+    fn told(events: &mut DecisionEvents, before: &State, system: &System, leads: bool) -> Vec<String> {
+        events.notices(before, system.state(), leads).iter().map(Notice::sentence).collect()
     }
 
     #[test]
     fn each_of_several_changes_between_two_looks_has_its_own_reason() {
-        let (mut system, mut narrator) = (founded(), Narrator::default());
+        let (mut system, mut events) = (founded(), DecisionEvents::default());
         let before = system.state().clone();
         let silent = Finding::Silent(Some((Duration::from_millis(310), Duration::from_millis(290))));
-        propose(&mut system, &mut narrator, Change::Leave(NodeId(1)), Some(silent));
-        propose(&mut system, &mut narrator, Change::Join(NodeId(1)), None);
-        propose(&mut system, &mut narrator, Change::Admit(NodeId(1)), None);
+        propose(&mut system, &mut events, Change::Leave(NodeId(1)), Some(silent));
+        propose(&mut system, &mut events, Change::Join(NodeId(1)), None);
+        propose(&mut system, &mut events, Change::Admit(NodeId(1)), None);
         system.apply(0, &Command::Drain(NodeId(1)));
-        propose(&mut system, &mut narrator, Change::Leave(NodeId(1)), Some(Finding::Unwanted));
+        propose(&mut system, &mut events, Change::Leave(NodeId(1)), Some(Finding::Unwanted));
         let expected = [
             "node 1 is being drained: an operator asked for that",
             "node 1 left the chain of default: silent for 310 ms, and its last sync took 290 ms",
@@ -389,11 +389,11 @@ mod tests {
             "node 1 joined the chain of default: it has caught up, and the chain is 2 > 3 > 1",
             "node 1 left the chain of default: the node is being drained",
         ];
-        assert_eq!(told(&mut narrator, &before, &system, true), expected);
-        assert_eq!(told(&mut narrator, &before, &system, false), expected[1..], "it has just lost the lead");
-        assert!(told(&mut Narrator::default(), &before, &system, false).is_empty(), "a follower says nothing");
+        assert_eq!(told(&mut events, &before, &system, true), expected);
+        assert_eq!(told(&mut events, &before, &system, false), expected[1..], "it has just lost the lead");
+        assert!(told(&mut DecisionEvents::default(), &before, &system, false).is_empty(), "a follower says nothing");
         assert_eq!(
-            told(&mut Narrator::at_start(), &before, &system, true),
+            told(&mut DecisionEvents::at_start(), &before, &system, true),
             expected[..1],
             "they were told before a restart"
         );
@@ -413,7 +413,7 @@ mod tests {
             "rebalancing is on",
             "the chain of default shifts from 1 > 2 > 3 to 1 > 3 > 2: its writes enter a zone more than once",
         ];
-        assert_eq!(told(&mut Narrator::default(), &before, &system, true), expected);
+        assert_eq!(told(&mut DecisionEvents::default(), &before, &system, true), expected);
     }
 
     #[test]
@@ -426,7 +426,7 @@ mod tests {
             let picture = Picture { unfit: [(0, unfit.collect())].into(), detours, ..Picture::default() };
             let before = system.state().clone();
             system.apply(0, &Command::Picture(picture));
-            told(&mut Narrator::default(), &before, &system, true)
+            told(&mut DecisionEvents::default(), &before, &system, true)
         };
         let full = "node 3 has a full disk. Free some space on its disk, or enlarge the disk";
         assert_eq!(tell(&[(3, Trouble::FullDisk, false)], &[]), [full]);
@@ -438,23 +438,23 @@ mod tests {
 
     #[test]
     fn the_longest_wait_for_a_member_is_explained() {
-        let (mut system, mut narrator) = (founded(), Narrator::default());
+        let (mut system, mut events) = (founded(), DecisionEvents::default());
         let before = system.state().clone();
         let silent = Finding::Silent(Some((PATIENCE_MAX, Duration::ZERO)));
-        propose(&mut system, &mut narrator, Change::Leave(NodeId(3)), Some(silent));
-        let sentences = told(&mut narrator, &before, &system, true);
+        propose(&mut system, &mut events, Change::Leave(NodeId(3)), Some(silent));
+        let sentences = told(&mut events, &before, &system, true);
         assert!(sentences[0].ends_with(WAITED_LONGEST), "{sentences:?}");
     }
 
     #[test]
     fn a_proposal_that_was_refused_explains_no_later_change() {
-        let (mut system, mut narrator) = (founded(), Narrator::default());
+        let (mut system, mut events) = (founded(), DecisionEvents::default());
         let change = Change::Leave(NodeId(3));
-        narrator.on_explanation(Explanation { chain: 0, revision: 1, change, finding: Some(Finding::Lapsed) });
+        events.on_explanation(Explanation { chain: 0, revision: 1, change, finding: Some(Finding::Lapsed) });
         system.apply(0, &Command::Lead { chain: 0, node: NodeId(2) });
         let before = system.state().clone();
-        propose(&mut system, &mut narrator, change, None);
+        propose(&mut system, &mut events, change, None);
         let expected = ["node 3 left the chain of default: an earlier leader decided that"];
-        assert_eq!(told(&mut narrator, &before, &system, true), expected);
+        assert_eq!(told(&mut events, &before, &system, true), expected);
     }
 }

@@ -10,7 +10,7 @@ use super::Cluster;
 
 /// See the module.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Hindrance {
+pub enum NotServing {
     /// It is a founder, and too few of these founders have agreed on their list.
     #[error(
         "this node serves nothing until a majority of its list of members ({}) has agreed on that list: start the others with --found \
@@ -57,7 +57,7 @@ pub enum Hindrance {
     Spare,
 }
 
-impl Hindrance {
+impl NotServing {
     /// Whether an operator should know of it. A healthy cluster has joiners and spares.
     #[must_use]
     pub fn is_trouble(&self) -> bool {
@@ -81,25 +81,25 @@ impl Hindrance {
 impl Cluster {
     /// Why this node, which is `me`, does not serve, if it does not. `None` for a member of a founded cluster, which has only to catch up.
     #[must_use]
-    pub fn hindrance(&self, me: NodeId) -> Option<Hindrance> {
+    pub fn why_not_serving(&self, me: NodeId) -> Option<NotServing> {
         let is_hindered = !self.state.works(me) || !self.state.members(0).contains(&me);
         let unfit =
             self.state.picture.by_node().remove(&me).filter(|it| is_hindered && it.trouble != Trouble::SlowDisk);
         if self.awaits_founders {
-            Some(Hindrance::Unagreed(self.founders.clone()))
+            Some(NotServing::Unagreed(self.founders.clone()))
         } else if self.state.revision == 0 && self.has_lost_vote {
             Some(Hindrance::LostVote)
         } else if self.state.revision == 0 {
-            Some(Hindrance::Unfounded(self.founders.clone()))
+            Some(NotServing::Unfounded(self.founders.clone()))
         } else if self.state.was_removed(me) {
-            Some(Hindrance::Removed)
+            Some(NotServing::Removed)
         } else if let Some(unfit) = unfit {
-            Some(Hindrance::Unfit(unfit))
+            Some(NotServing::Unfit(unfit))
         } else if self.is_spare {
-            Some(Hindrance::Spare)
+            Some(NotServing::Spare)
         } else {
             let status = &self.own.as_ref()?.status;
-            Hindrance::of_place(status.place, status.has_slow_disk.then_some(status.sync))
+            NotServing::of_place(status.place, status.has_slow_disk.then_some(status.sync))
         }
     }
 }
@@ -133,10 +133,10 @@ mod tests {
     #[test]
     fn only_a_node_outside_the_write_path_blames_its_disk() {
         let slow = Duration::from_secs(1);
-        assert_eq!(Hindrance::of_place(Place::Member, Some(slow)), None);
+        assert_eq!(NotServing::of_place(Place::Member, Some(slow)), None);
         for place in [Place::Joiner, Place::None] {
-            assert_eq!(Hindrance::of_place(place, Some(slow)), Some(Hindrance::SlowDisk(slow)));
-            assert!(Hindrance::of_place(place, None).is_some_and(|hindrance| !hindrance.is_trouble()));
+            assert_eq!(NotServing::of_place(place, Some(slow)), Some(NotServing::SlowDisk(slow)));
+            assert!(NotServing::of_place(place, None).is_some_and(|reason| !reason.is_trouble()));
         }
     }
 }

@@ -13,7 +13,7 @@ const MACHINES_MAX: usize = 256;
 
 /// The names among the targets of one service.
 #[derive(Default)]
-pub(super) struct Roster {
+pub(super) struct TargetNames {
     /// The service in force, if it has names.
     pub service: Option<Arc<Service>>,
     pub names: BTreeMap<String, Arc<Name>>,
@@ -32,7 +32,7 @@ pub(super) struct Member<'a> {
     pub is_original: bool,
 }
 
-impl Roster {
+impl TargetNames {
     /// Follows a change of the service. A name that stays keeps its addresses.
     pub fn configure(&mut self, service: &Service) {
         let mut previous = std::mem::take(&mut self.names);

@@ -5,16 +5,16 @@ use super::*;
 impl Scene {
     fn create_shards(&mut self, count: u32) -> Vec<u32> {
         let create = |index| {
-            let wish = NewKeyspace::new(format!("{}-{index}", purpose::WORKFLOWS), "", Replication::Chain, 3);
+            let wish = NewKeyspace::new(format!("{}-{index}", roles::WORKFLOWS), "", Replication::Chain, 3);
             let Answer::Created { keyspace } = self.apply(&Command::Create(wish)) else { panic!("it was not refused") };
             keyspace
         };
         (0..count).map(create).collect()
     }
 
-    fn set_purpose(&mut self, numbers: &[u32], purpose: Purpose) {
+    fn set_node_roles(&mut self, numbers: &[u32], node_roles: NodeRoles) {
         for node in nodes(numbers) {
-            self.apply(&Command::Purpose(node, purpose));
+            self.apply(&Command::NodeRoles(node, node_roles));
         }
     }
 
@@ -27,14 +27,14 @@ impl Scene {
 #[test]
 fn a_new_node_takes_shards_of_workflows_once_it_can_make_their_calls() {
     let mut scene = Scene::new("---");
-    let configured = Purpose { calls: 7, ..Purpose::default() };
-    scene.set_purpose(&[1, 2, 3], configured);
+    let configured = NodeRoles { calls: 7, ..NodeRoles::default() };
+    scene.set_node_roles(&[1, 2, 3], configured);
     let shards = scene.create_shards(8);
     scene.add_node('-');
     scene.run(CALM * 2);
     assert_eq!(scene.holders(&shards), [1, 2, 3]);
 
-    scene.set_purpose(&[4], configured);
+    scene.set_node_roles(&[4], configured);
     scene.run(CALM * 2);
     let (held, led) = scene.counts()[3];
     assert!(held >= 6 && led == 2, "{:?}", scene.counts());
@@ -45,8 +45,8 @@ fn nodes_with_one_role_hand_over_what_does_not_fit_and_get_nothing_of_that_kind(
     let mut scene = Scene::new("aabbbccc");
     let shards = scene.create_shards(3);
     let stores = [0, scene.create(Replication::Chain, 3, &[])];
-    scene.set_purpose(&[1, 2, 3, 6], Purpose { roles: Roles::STORE, calls: 0 });
-    scene.set_purpose(&[4, 5, 7, 8], Purpose { roles: Roles::WORKFLOW, calls: 0 });
+    scene.set_node_roles(&[1, 2, 3, 6], NodeRoles { roles: Roles::STORE, calls: 0 });
+    scene.set_node_roles(&[4, 5, 7, 8], NodeRoles { roles: Roles::WORKFLOW, calls: 0 });
     assert_eq!(State::from_bytes(scene.state().to_bytes()).as_ref(), Ok(scene.state()));
     shards.iter().chain(&stores).for_each(|number| scene.repair(*number));
     let registers = scene.create(Replication::Quorum, 4, &[]);

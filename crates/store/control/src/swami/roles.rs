@@ -20,14 +20,14 @@ pub const WORKFLOWS: &str = "@workflows";
 
 /// What a node is for. The default has both roles, and no settings for calls.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Purpose {
+pub struct NodeRoles {
     /// `STORE`, `WORKFLOW`, or both.
     pub roles: Roles,
     /// A digest of what its workflows may call. A node with another digest might fail the calls of a shard.
     pub calls: u64,
 }
 
-impl Default for Purpose {
+impl Default for NodeRoles {
     fn default() -> Self {
         Self { roles: Roles::STORE.and(Roles::WORKFLOW), calls: 0 }
     }
@@ -42,14 +42,14 @@ pub fn role_for(name: &str) -> Roles {
 impl State {
     /// What the node is for.
     #[must_use]
-    pub fn purpose(&self, node: NodeId) -> Purpose {
-        self.purposes.get(&node).copied().unwrap_or_default()
+    pub fn node_roles(&self, node: NodeId) -> NodeRoles {
+        self.node_roles.get(&node).copied().unwrap_or_default()
     }
 
     /// Whether the node is in service, and has the role.
     #[must_use]
     pub fn serves_as(&self, node: NodeId, role: Roles) -> bool {
-        self.nodes.get(&node).is_some_and(Registered::is_in_service) && self.purpose(node).roles.has(role)
+        self.nodes.get(&node).is_some_and(Registered::is_in_service) && self.node_roles(node).roles.has(role)
     }
 
     /// The nodes in service that have the role.
@@ -66,7 +66,7 @@ impl State {
     /// Whether the node has the role that the keyspace needs.
     #[must_use]
     pub fn fits(&self, node: NodeId, number: u32) -> bool {
-        self.purposes.get(&node).is_none_or(|purpose| purpose.roles.has(self.role_of(number)))
+        self.node_roles.get(&node).is_none_or(|node_roles| node_roles.roles.has(self.role_of(number)))
     }
 
     /// Whether the node may join the chain while writes wait.
@@ -76,16 +76,16 @@ impl State {
 
     /// Whether the node would make the calls of the keyspace as `head` does. Only the shards of workflows make calls.
     pub(super) fn calls_alike(&self, node: NodeId, head: NodeId, number: u32) -> bool {
-        self.purpose(node).calls == self.purpose(head).calls || self.role_of(number) != Roles::WORKFLOW
+        self.node_roles(node).calls == self.node_roles(head).calls || self.role_of(number) != Roles::WORKFLOW
     }
 
-    pub(super) fn set_purpose(&mut self, node: NodeId, purpose: Purpose) -> Result<Answer, Refusal> {
+    pub(super) fn set_node_roles(&mut self, node: NodeId, node_roles: NodeRoles) -> Result<Answer, Refusal> {
         if !Feature::NodeRoles.is_on(self.level) {
             return Err(Refusal::Level(Feature::NodeRoles.level()));
         }
         self.node_mut(node)?;
-        self.purposes.insert(node, purpose);
-        self.purposes.retain(|_, purpose| *purpose != Purpose::default());
+        self.node_roles.insert(node, node_roles);
+        self.node_roles.retain(|_, node_roles| *node_roles != NodeRoles::default());
         let moving = self.moves.keys().copied().filter(|number| self.chains.contains_key(number));
         let unfit: alloc::vec::Vec<_> = moving.filter(|number| !self.fits(node, *number)).collect();
         for number in unfit {
@@ -95,4 +95,4 @@ impl State {
     }
 }
 
-wire_struct!(Purpose { roles, calls });
+wire_struct!(NodeRoles { roles, calls });

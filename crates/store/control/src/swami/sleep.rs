@@ -1,4 +1,4 @@
-//! Rest: an unused keyspace needs no threads, open files or messages.
+//! Sleep: an unused keyspace needs no threads, open files or messages.
 //!
 //! | a node | proposes | effect |
 //! |--------|----------|--------|

@@ -21,7 +21,7 @@ const FAIR: u64 = 64;
 
 /// The last news of each peer. A machine that sends none, such as one of an earlier release, counts as fit.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub struct Outlook(BTreeMap<NodeId, Peer>);
+pub struct HostLoads(BTreeMap<NodeId, Peer>);
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 struct Peer {
@@ -30,7 +30,7 @@ struct Peer {
     unfit: BTreeMap<ServiceAddress, Reason>,
 }
 
-impl Outlook {
+impl HostLoads {
     pub(super) fn on_fleet(&mut self, fleet: &Fleet) {
         self.0.retain(|node, _| fleet.machines().get(node).is_some_and(|machine| machine.greets));
     }
@@ -113,8 +113,13 @@ impl Outlook {
     pub(super) fn draw(&self, hosts: &[NodeId], ticket: u64) -> Option<NodeId> {
         let shares = self.shares_of(hosts);
         let mut left = ticket.checked_rem(shares.iter().map(|(_, share)| share).sum())?;
-        let mut has_won = |share: u64| left.checked_sub(share).inspect(|rest| left = *rest).is_none();
-        shares.into_iter().find(|(_, share)| has_won(*share)).map(|(host, _)| host)
+        for (host, share) in shares {
+            if left < share {
+                return Some(host);
+            }
+            left -= share;
+        }
+        None
     }
 
     /// The host of all flows from one address, by rendezvous hashing. Load and weights play no part, since they would move clients.
@@ -140,8 +145,8 @@ mod tests {
             let news = News { weight, load: flows * LOAD_STEPS, ..News::default() };
             Peer { news: Some(Arc::new(news)), ..Peer::default() }
         };
-        let outlook = Outlook((0..).map(NodeId).zip(hosts.map(peer)).collect());
-        let shares = outlook.shares_of(&Vec::from_iter(outlook.0.keys().copied()));
+        let host_loads = HostLoads((0..).map(NodeId).zip(hosts.map(peer)).collect());
+        let shares = host_loads.shares_of(&Vec::from_iter(host_loads.0.keys().copied()));
         core::array::from_fn(|at| 1000 * shares[at].1 / shares.iter().map(|(_, share)| share).sum::<u64>())
     }
 
