@@ -38,6 +38,7 @@ struct Unfinished {
 impl Fragments {
     /// The whole packet, if this was its last piece.
     pub fn add(&mut self, piece: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
+        assert!(self.0.len() <= UNFINISHED_MAX, "a datagram beyond the limit has pushed out the oldest");
         let ip = IpSlice::from_slice(piece).map_err(|_| Refusal::Malformed)?;
         let (number, offset, has_more) =
             place(&ip).filter(|_| ip.payload().ip_number == IpNumber::UDP).ok_or(Refusal::Fragment)?;

@@ -29,6 +29,8 @@ use crate::report::Refusal;
 pub(crate) const OVERHEAD_BYTES: u32 = 40;
 const DATA: u8 = 0x02;
 const CONTROL: [u8; 4] = [0x24, 255, 0, 0];
+/// The GUE header of a control message, with its private data.
+const CONTROL_HEADER_BYTES: usize = 20;
 const SIGNATURE_BYTES: usize = 16;
 
 /// The kinds of control messages. XDP may turn an offer back, unless it is the last.
@@ -69,7 +71,7 @@ impl Codecs {
 /// Whether a datagram looks like an ingress's question to a tracker. That costs far less than reading it.
 pub(crate) fn is_find(datagram: &[u8]) -> bool {
     const FIND: u8 = 3;
-    datagram.starts_with(&CONTROL) && datagram.get(20) == Some(&FIND)
+    datagram.starts_with(&CONTROL) && datagram.get(CONTROL_HEADER_BYTES) == Some(&FIND)
 }
 
 /// Names a service in an offer. It is never 0, which earlier releases send.
@@ -104,9 +106,9 @@ impl Codec {
                 out.extend(
                     CONTROL.into_iter().chain(self.tokens[2]).chain(note.into_iter().flat_map(u32::to_le_bytes)),
                 );
-                let start = out.len();
+                assert_eq!(out.len(), CONTROL_HEADER_BYTES, "the signature covers the message, and no part of the header");
                 message.inspect(|message| message.encode(out));
-                let signature = self.sign(self.me, to, &out[start..]);
+                let signature = self.sign(self.me, to, &out[CONTROL_HEADER_BYTES..]);
                 return out.extend_from_slice(&signature.as_ref()[..SIGNATURE_BYTES]);
             }
         };

@@ -64,6 +64,7 @@ impl<P: Process<Message = Message, Timer = Timer, Record = Record>> Driver<P> {
             }
         }
         effects.extend(std::iter::from_fn(|| self.outbox.release()).map(|(to, message)| Effect::Send(to, message)));
+        assert!(self.outbox.is_empty(), "each record is an effect by now, so no message waits for one");
     }
 }
 

@@ -72,6 +72,7 @@ impl Expiry {
                 swept.talking.insert(flow.service);
             }
             let limit = limit(flow, self.udp_sweeps);
+            assert!(life.quiet_sweeps <= limit, "the sweep that ends a flow also forgets it");
             swept.doubted.extend((life.quiet_sweeps == limit / 2).then_some(*flow));
             swept.ended.extend((life.quiet_sweeps >= limit).then_some(*flow));
         }

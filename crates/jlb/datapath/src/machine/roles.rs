@@ -325,6 +325,7 @@ impl RunningRoles {
 
     fn step(&mut self, service: Service, input: Input) {
         let (now, mut effects) = (clock::now(), std::mem::take(&mut self.effects));
+        assert!(effects.is_empty(), "each effect is carried out once, in the step that led to it");
         match service {
             Service::Ingress => self.ingress.as_mut().map(|it| it.step(input, now, &mut effects)),
             Service::Tracker => self.tracker.as_mut().map(|it| it.step(input, now, &mut effects)),

@@ -137,7 +137,8 @@ impl HubState {
             }
         }
         for (watch_id, span) in level {
-            self.outbox(stream).behind.remove(&watch_id);
+            let was_behind = self.outbox(stream).behind.remove(&watch_id);
+            assert!(was_behind, "a watcher that is not current is behind, so it misses no event");
             self.current.insert(&span, (stream, watch_id));
             self.metrics.slow_watchers.dec();
         }

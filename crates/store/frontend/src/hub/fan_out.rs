@@ -49,6 +49,7 @@ impl HubState {
     pub fn continue_fan_out(&mut self) -> bool {
         let Some(FanOut { mut steps, mut count, mut places }) = self.fan_out.take() else { return false };
         let Some(view) = self.view.clone() else { return false };
+        assert_eq!(view.revision(), self.revision, "the hub takes no newer view while it distributes one");
         let mut deliveries = 0;
         while let Some(step) = steps.next() {
             count += 1;
@@ -121,7 +122,8 @@ impl HubState {
             watcher.next = unsent.get(0).expect("the batch is not empty").kv.mod_revision;
             watcher.current = false;
             self.current.remove(&watcher.spec.span, (stream, watch_id));
-            outbox.behind.insert(watch_id);
+            let was_current = outbox.behind.insert(watch_id);
+            assert!(was_current, "a watcher is either current or behind, so it gets no event twice");
             self.metrics.slow_watchers.inc();
         }
     }

@@ -281,7 +281,8 @@ impl HubState {
         let current = next > distributed;
         let span = spec.span.clone();
         let watcher = Watcher { spec, next, current, had_events: false, batch: Events::default() };
-        outbox.watchers.insert(watch_id, watcher);
+        let replaced = outbox.watchers.insert(watch_id, watcher);
+        assert!(replaced.is_none(), "`choose_id` gives out only ids that are free");
         outbox.push(WatchAnswer { watch_id, created: true, ..WatchAnswer::at(now) });
         self.metrics.watchers.inc();
         if current {

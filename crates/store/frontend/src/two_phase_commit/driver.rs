@@ -58,10 +58,12 @@ async fn drive(branches: &impl Branches, first: Message) -> Option<Outcome> {
     let mut event = Some(Event::Message { from: Pid::outside(0, 0), message: first });
     loop {
         if let Some(event) = event.take() {
-            let knew_outcome = coordinator.outcome().is_some();
-            // The coordinator reads no clock, makes no choice, and with a register writes no record.
+            let known = coordinator.outcome();
+            // The coordinator reads no clock and makes no choice.
             coordinator.on(event, &mut Context::new(COORDINATOR, Default::default(), &mut outbox, &mut First));
-            if !knew_outcome && coordinator.outcome().is_some() {
+            assert!(outbox.unsynced().next().is_none(), "a coordinator with a register writes no record");
+            assert!(known.is_none() || known == coordinator.outcome(), "the outcome of a run never changes");
+            if known.is_none() && coordinator.outcome().is_some() {
                 gives_up_at = Instant::now() + FINISHED_WITHIN;
             }
         }
@@ -69,6 +71,9 @@ async fn drive(branches: &impl Branches, first: Message) -> Option<Outcome> {
             alarm = if let AlarmChange::Set(_, after) = change { Some(Instant::now() + after.start) } else { None };
         }
         while let Some((to, message)) = outbox.release() {
+            if let Message::Finish(outcome) = message {
+                assert_eq!(Some(outcome), coordinator.outcome(), "a branch ends only as the register has decided");
+            }
             if !matches!(message, Message::Answered(_)) {
                 links[link_of(to)].1 = Some((to, message));
             }
@@ -86,6 +91,7 @@ async fn drive(branches: &impl Branches, first: Message) -> Option<Outcome> {
             biased;
             Some((from, sent, answer)) = calls.next() => {
                 let (is_busy, waiting) = &mut links[link_of(from)];
+                assert!(*is_busy, "each participant gets one call at a time");
                 *is_busy = false;
                 waiting.take_if(|(_, message)| *message == sent && answer.is_some());
                 event = answer.map(|message| Event::Message { from, message });
