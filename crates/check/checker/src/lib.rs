@@ -56,11 +56,11 @@
 //! ```
 
 pub mod cast;
-#[cfg(not(test))]
-pub mod models;
 pub mod explore;
 mod fingerprint;
 pub mod linearizable;
+#[cfg(not(test))]
+pub mod models;
 #[cfg(not(test))]
 pub mod protocols;
 pub mod simulate;

@@ -8,8 +8,8 @@
 //! `q` is a majority of `n`. Delays count from the client's request to its answer. To delete, a gateway reads, and then writes no
 //! value if the key existed. If a read quorum is one storage, a read after a completed write contacts no other node.
 
-use quorate_checker::models::abd::{Shape, cast};
 use quorate_checker::cost;
+use quorate_checker::models::abd::{Shape, cast};
 use quorate_protocols::abd::Quorums;
 use quorate_protocols::abd::Request::{List, Read, Write};
 

@@ -11,10 +11,10 @@
 
 use std::cell::Cell;
 
-use quorate_checker::models::chain::{ListRequest, Shape, cast};
-use quorate_checker::models::{Append, Lists, Read};
 use quorate_checker::cost;
 use quorate_checker::explore::Cost;
+use quorate_checker::models::chain::{ListRequest, Shape, cast};
+use quorate_checker::models::{Append, Lists, Read};
 use quorate_protocols::chain::{LocalMessage, Message, Request};
 
 use crate::support::scenario::play;

@@ -1,11 +1,11 @@
 //! The linearizability checkers: known good and bad histories, and agreement with a checker that tries every order.
 
-use quorate_checker::models::ListSpec;
 use quorate_checker::linearizable::witness::{self, WitnessError, Witnessed};
 use quorate_checker::linearizable::{
     Condition, RegisterMap, RegisterOp, RegisterRet, Spec, Store, StoreOp, StoreRet, Timed, Verdict, Write, check,
     check_by_key, check_within,
 };
+use quorate_checker::models::ListSpec;
 use quorate_checker::simulate::Draw;
 
 type Op = RegisterOp<u8, u8>;

@@ -17,10 +17,10 @@
 
 use std::time::Duration;
 
-use quorate_checker::models::paxos_log::{self, LogRequest, Shape};
-use quorate_checker::models::paxos_register;
 use quorate_checker::cost;
 use quorate_checker::explore::Cost;
+use quorate_checker::models::paxos_log::{self, LogRequest, Shape};
+use quorate_checker::models::paxos_register;
 use quorate_protocols::paxos::log::Lease;
 
 use LogRequest::{Append, Read};

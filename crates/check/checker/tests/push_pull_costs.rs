@@ -7,8 +7,8 @@
 //! | comparison of two equal replicas | 1 | | 0 |
 
 use crate::support::replicas::{Replicas, Seen};
-use quorate_checker::models::push_pull::{Shape, cast};
 use quorate_checker::cost;
+use quorate_checker::models::push_pull::{Shape, cast};
 use quorate_protocols::gossip::push_pull::{ReplicaOptions, Request};
 
 /// A realistic wall clock, so that timestamps have their real size.

@@ -11,9 +11,9 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use quorate_command_line::aside;
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_node::parse::prefix_end;
-use quorate_command_line::aside;
 
 use super::connection::CallError;
 use super::plan::{DELETE_RANGE, RANGE, RETRY_PAUSE};

@@ -22,9 +22,9 @@ mod watch;
 
 use std::time::Duration;
 
+use quorate_command_line::{Endpoints, Output, aside};
 use quorate_timing::duration::number_of_seconds;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use quorate_command_line::{Endpoints, Output, aside};
 
 use connection::{CallError, Link};
 use folder::Folder;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
-use serde::Serialize;
 use quorate_command_line::{Line, Table, left, right};
+use serde::Serialize;
 
 use super::BenchArgs;
 

@@ -8,6 +8,7 @@ use quorate_tls::ClientOptions;
 
 const HEADING: &str = "Security";
 
+/// The flags for TLS and for logging in.
 // The names of the fields differ from the flags, because commands have arguments called `key` and `user`.
 #[derive(clap::Args)]
 pub struct CredentialArgs {

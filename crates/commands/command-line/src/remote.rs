@@ -18,6 +18,7 @@ use super::{Endpoints, Output};
 /// Which nodes to ask, and how to print their answers.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Remote {
+    /// The nodes to ask, and as whom.
     #[command(flatten)]
     pub endpoints: Endpoints,
     /// How to print.

@@ -12,13 +12,13 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use quorate_command_line::{log, mention};
 use quorate_http_client::Connection;
 use rustix::process::{Signal, set_parent_process_death_signal};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
-use quorate_command_line::{log, mention};
 
 use super::demo::program::variables_of_other_clusters;
 use super::launcher::print_log;

@@ -42,6 +42,7 @@ use bytes::Bytes;
 use http::Method;
 use quorate_client::http::Connections;
 use quorate_cluster_client::{Cluster, Credentials};
+use quorate_command_line::mention;
 use quorate_gateway::v1::{CHAINS_PATH, ChainList};
 use quorate_node::config::{
     Bounds, Config, DefaultKeyspace, GossipKey, KeyspaceConfig, MemberConfig, PeerTlsConfig, WorkflowsConfig,
@@ -55,7 +56,6 @@ use tokio::process::Child;
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 use tokio::time::{Instant, sleep, timeout};
-use quorate_command_line::mention;
 
 use announcement::{announce, suggest};
 use certificates::DevCertificates;

@@ -5,13 +5,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
+use quorate_command_line::{aside, mention};
 use quorate_node::config::MemberConfig;
 use quorate_timing::Backoff;
 use rustix::process::Signal;
 use tokio::process::Child;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
-use quorate_command_line::{aside, mention};
 
 use super::faults::{Faults, Kind};
 use super::launcher::Launcher;

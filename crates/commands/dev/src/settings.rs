@@ -10,10 +10,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail};
+use quorate_command_line::{aside, read_file};
 use quorate_node::config::{CONFIG_BYTES_MAX, WorkflowsConfig};
 use quorate_workflow_host::{Workflows, read_mock_file};
 use toml::{Table, Value};
-use quorate_command_line::{aside, read_file};
 
 use super::databases;
 

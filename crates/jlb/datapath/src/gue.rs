@@ -106,7 +106,11 @@ impl Codec {
                 out.extend(
                     CONTROL.into_iter().chain(self.tokens[2]).chain(note.into_iter().flat_map(u32::to_le_bytes)),
                 );
-                assert_eq!(out.len(), CONTROL_HEADER_BYTES, "the signature covers the message, and no part of the header");
+                assert_eq!(
+                    out.len(),
+                    CONTROL_HEADER_BYTES,
+                    "the signature covers the message, and no part of the header"
+                );
                 message.inspect(|message| message.encode(out));
                 let signature = self.sign(self.me, to, &out[CONTROL_HEADER_BYTES..]);
                 return out.extend_from_slice(&signature.as_ref()[..SIGNATURE_BYTES]);

@@ -13,7 +13,7 @@ use crate::cluster::{PATIENCE, addresses};
 use quorate_model::NodeId;
 use quorate_node::config::GossipKey;
 use quorate_node::config::{Bounds, Config, MemberConfig};
-use quorate_node::membership::{Membership, KnownNodes, Standing};
+use quorate_node::membership::{KnownNodes, Membership, Standing};
 use tempfile::TempDir;
 use tokio::time::timeout;
 
@@ -97,7 +97,8 @@ impl Plan {
             members.push(self.start(node).await);
         }
         for member in &members {
-            holds(member, "all are alive", |known_nodes| known_nodes.count(Standing::Alive) == self.members.len()).await;
+            holds(member, "all are alive", |known_nodes| known_nodes.count(Standing::Alive) == self.members.len())
+                .await;
         }
         members
     }

@@ -135,7 +135,10 @@ async fn a_flood_of_rubbish_keeps_members_neither_from_meeting_nor_from_leaving(
         holds(member, "both are alive", |known_nodes| known_nodes.count(Standing::Alive) == 2).await;
     }
     two.leave().await;
-    holds(&one, "node 2 is gone", |known_nodes| matches!(stands(known_nodes, 2), Some(Standing::Left | Standing::Dead))).await;
+    holds(&one, "node 2 is gone", |known_nodes| {
+        matches!(stands(known_nodes, 2), Some(Standing::Left | Standing::Dead))
+    })
+    .await;
     is_over.store(true, Ordering::Relaxed);
     flood.join().expect("it does not panic");
 }

@@ -10,7 +10,7 @@ use super::chains::wanted;
 use crate::refusal::Refused;
 use quorate_frontend::{Cluster, Frontend};
 use quorate_node::keyspace;
-use quorate_node::membership::{Membership, KnownNode, Standing};
+use quorate_node::membership::{KnownNode, Membership, Standing};
 
 /// What one node knows of all nodes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]

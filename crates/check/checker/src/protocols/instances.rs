@@ -11,11 +11,11 @@ use quorate_protocols::paxos::log::Lease;
 
 use super::Settings;
 use super::instance::{COPIES, CRASHES, Instance, LOSSES, Small};
+use crate::explore::{Clocks, Faults};
 use crate::models::{
     abd, alf, chain, chain_moves, cluster, gossip, jlb, paxos_log, paxos_register, push_pull as store, swami,
     two_phase_commit as commit,
 };
-use crate::explore::{Clocks, Faults};
 
 /// The client of the first node appends, and the client of the second node reads.
 pub(super) fn chain(settings: &Settings) -> Box<dyn Instance> {

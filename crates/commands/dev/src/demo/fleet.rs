@@ -11,9 +11,9 @@ use quorate_fleet_catalog::stored::FLEET_KEY;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
+use super::Demo;
 use crate::launcher::print_log;
 use crate::tunnel;
-use super::Demo;
 
 /// How long the cluster may take to forget the fleet when the demo ends.
 const FORGET_WITHIN: Duration = Duration::from_secs(1);

@@ -23,13 +23,13 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use quorate_client::Client;
 use quorate_cluster_client::{Cluster, Credentials};
+use quorate_command_line::{log, mention};
 use quorate_node::config::MemberConfig;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::Child;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
-use quorate_command_line::{log, mention};
 
 use super::announcement::folder_not_on_path;
 use super::launcher::print_log;

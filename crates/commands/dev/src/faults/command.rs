@@ -6,12 +6,12 @@ use anyhow::Context;
 use bytes::Bytes;
 use http::Method;
 use quorate_cluster_client::Repeat;
+use quorate_command_line::{Line, Remote, node_number};
 use quorate_timing::duration;
 use serde_json::Value;
-use quorate_command_line::{node_number, Line, Remote};
 
-use crate::control::{ANSWER_GRACE, FAULTS_PATH, FaultList};
 use super::{Direction, Fault, Kind};
+use crate::control::{ANSWER_GRACE, FAULTS_PATH, FaultList};
 
 /// What to do to a node.
 #[derive(clap::Subcommand, Debug)]
@@ -34,6 +34,7 @@ pub enum FaultCommand {
     #[command(after_help = "Example:
   quorate fault slow-disk 2 --by 500ms")]
     SlowDisk {
+        /// Which node, and for how long.
         #[command(flatten)]
         victim: Victim,
         /// How much longer; at most 10s.
@@ -44,6 +45,7 @@ pub enum FaultCommand {
     #[command(after_help = "Example:
   quorate fault slow-network 3 --by 40ms      as if it stood on another continent")]
     SlowNetwork {
+        /// Which node, and for how long.
         #[command(flatten)]
         victim: Victim,
         /// The delay of each way; at most 10s.
@@ -55,6 +57,7 @@ pub enum FaultCommand {
   quorate fault cut 3
   quorate fault cut 1 --peer 2 --only outgoing    nothing from node 1 reaches node 2")]
     Cut {
+        /// Which node, and for how long.
         #[command(flatten)]
         victim: Victim,
         /// Only from this node.

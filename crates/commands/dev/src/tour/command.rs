@@ -7,12 +7,12 @@ use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use http::Method;
 use quorate_cluster_client::{Cluster, ErrorKind, Repeat};
-use tokio::time::{Instant, sleep};
 use quorate_command_line::{Output, Remote, aside, emit};
+use tokio::time::{Instant, sleep};
 
+use super::{Evidence, Pace, Progress, State, StepReport};
 use crate::control::TOUR_PATH;
 use crate::faults::command::mode;
-use super::{Evidence, Pace, Progress, State, StepReport};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long all nodes may be silent. A step goes on without them, since `dev` takes it.

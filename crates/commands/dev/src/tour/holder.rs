@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use quorate_client::{AcquireError, Client, Error};
+use quorate_command_line::say;
 use rustix::process::Signal;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout};
 use tokio::time::sleep;
-use quorate_command_line::say;
 
 use crate::demo::program::{Outcome, Program};
 use crate::signal;

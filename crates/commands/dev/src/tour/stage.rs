@@ -12,10 +12,10 @@ use quorate_model::NodeId;
 use quorate_node::keyspace::is_counted_by;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::control::Change;
-use crate::demo::program::{Outcome, Program};
 use super::steps::{Step, another_node};
 use super::{Evidence, StepReport, Tour};
+use crate::control::Change;
+use crate::demo::program::{Outcome, Program};
 
 /// How long something may take to become true.
 const PATIENCE: Duration = Duration::from_secs(45);

@@ -7,11 +7,11 @@ use quorate_timing::duration;
 use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant};
 
-use crate::demo::Visitor;
-use crate::demo::program::Outcome;
 use super::holder::{self, Holder};
 use super::stage::Stage;
 use super::{State, StepReport};
+use crate::demo::Visitor;
+use crate::demo::program::Outcome;
 
 /// The nodes of the demo.
 const NODE_COUNT: u32 = 3;

@@ -17,9 +17,9 @@ use quorate_model::{Context, Event, NodeId, Pid, Process};
 
 use super::fact::{Fact, Incarnation, Standing};
 use super::health::Health;
+use super::member_table::MemberTable;
 use super::message::{LocalMessage, Message, News, PeerMessage, Record, Timer};
 use super::profile::Profile;
-use super::member_table::MemberTable;
 use super::rumours::Rumours;
 use super::suspicion::Suspicion;
 use probe::{PingForOther, Probe};

@@ -47,10 +47,10 @@
 mod fact;
 mod health;
 mod member;
+mod member_table;
 mod message;
 mod profile;
 pub mod push_pull;
-mod member_table;
 mod rumours;
 mod suspicion;
 mod wire;

@@ -14,7 +14,7 @@ use quorate_model::{Context, Event, NodeId, Process, Service};
 use self::window::Windows;
 use super::audit::Audit;
 use super::{
-    Affinity, Ballot, Dropped, Fleet, Flow, FlowDirectory, LocalMessage, Message, Options, HostLoads, Packet,
+    Affinity, Ballot, Dropped, Fleet, Flow, FlowDirectory, HostLoads, LocalMessage, Message, Options, Packet,
     PeerMessage, Placement, Record, Rendezvous, Revision, Stage, Timer, Transport, exactly, output, send,
 };
 
@@ -58,7 +58,17 @@ impl Asking {
 impl<D: FlowDirectory> Ingress<D> {
     /// An ingress that knows no fleet yet.
     pub fn new(directory: D, options: Options) -> Self {
-        Self { directory, options, fleet: Arc::default(), hosts: BTreeMap::new(), asking: BTreeMap::new(), windows: Windows::default(), held_bytes: 0, audit: Audit::default(), host_loads: HostLoads::default() }
+        Self {
+            directory,
+            options,
+            fleet: Arc::default(),
+            hosts: BTreeMap::new(),
+            asking: BTreeMap::new(),
+            windows: Windows::default(),
+            held_bytes: 0,
+            audit: Audit::default(),
+            host_loads: HostLoads::default(),
+        }
     }
 
     /// What it has heard about the other machines.
@@ -96,7 +106,10 @@ impl<D: FlowDirectory> Ingress<D> {
 
     fn spread(&self, packet: Packet, cx: &mut Context<'_, Self>) {
         let service = packet.flow.service;
-        match self.host_loads.draw(&self.host_loads.fittest(self.fleet.hosts_of(&service), &service), packet.flow.digest()) {
+        match self
+            .host_loads
+            .draw(&self.host_loads.fittest(self.fleet.hosts_of(&service), &service), packet.flow.digest())
+        {
             Some(host) => send(cx, Service::HostAgent, host, PeerMessage::Forward(packet)),
             None => output(cx, LocalMessage::Dropped(Dropped::Refused, 1)),
         }

@@ -48,11 +48,11 @@ mod fleet;
 mod flow;
 mod health;
 mod host_agent;
+mod host_loads;
 mod ingress;
 mod links;
 pub mod membership;
 mod message;
-mod host_loads;
 mod tracker;
 mod wire;
 
@@ -66,10 +66,10 @@ pub use fleet::{Affinity, Fleet, FleetMachine, Revision};
 pub use flow::{Flow, Packet, ServiceAddress, Stage, Transport};
 pub use health::{LOAD_STEPS, Load, News, Reason, WEIGHT};
 pub use host_agent::{Decision, HostAgent};
+pub use host_loads::HostLoads;
 pub use ingress::Ingress;
 pub use links::{Hearing, Links};
 pub use message::{Ballot, Dropped, LocalMessage, Message, PAGE_FLOWS_MAX, PeerMessage, Placement, Record, Timer};
-pub use host_loads::HostLoads;
 use quorate_model::{Context, NodeId, Pid, Process, Service};
 pub use tracker::Tracker;
 

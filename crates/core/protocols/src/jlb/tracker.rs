@@ -16,7 +16,7 @@ use self::offers::Offers;
 use self::recall::Recall;
 use super::audit::Audit;
 use super::{
-    Fleet, Flow, FlowDirectory, LocalMessage, Message, Mutant, Options, HostLoads, PeerMessage, Placement, Record,
+    Fleet, Flow, FlowDirectory, HostLoads, LocalMessage, Message, Mutant, Options, PeerMessage, Placement, Record,
     Rendezvous, Revision, Stage, Timer, Trackers, send,
 };
 

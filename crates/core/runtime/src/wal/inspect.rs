@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use super::disk::Disk;
 use super::error::{Damage, OpenError, segment_name};
-use super::format::{BatchHead, BatchKind, WalPosition, RecordAt, SegmentHead};
+use super::format::{BatchHead, BatchKind, RecordAt, SegmentHead, WalPosition};
 use super::identity::FolderIdentity;
 use super::recover::{Item, Segments, Torn, WalkError};
 

@@ -23,7 +23,7 @@ use super::Options;
 use super::disk::{Disk, File};
 use super::error::{OpenError, WalError, segment_name};
 use super::format::{
-    BATCH_HEAD_BYTES, BatchHead, BatchKind, FILLER, WalPosition, RecordAt, SECTOR_BYTES, SegmentHead, record_end,
+    BATCH_HEAD_BYTES, BatchHead, BatchKind, FILLER, RecordAt, SECTOR_BYTES, SegmentHead, WalPosition, record_end,
     seal_records, whole_sectors,
 };
 use super::identity::{FolderIdentity, Identity, io_error};

@@ -22,7 +22,8 @@ use std::ops::ControlFlow;
 use super::disk::Disk;
 use super::error::{Damage, OpenError, segment_name, segment_number};
 use super::format::{
-    BATCH_HEAD_BYTES, BatchHead, BatchKind, WalPosition, RecordAt, Records, SECTOR_BYTES, SegmentHead, is_zero, looks_torn,
+    BATCH_HEAD_BYTES, BatchHead, BatchKind, RecordAt, Records, SECTOR_BYTES, SegmentHead, WalPosition, is_zero,
+    looks_torn,
 };
 use super::identity::io_error;
 use super::next_segment::PREPARE_BYTES;

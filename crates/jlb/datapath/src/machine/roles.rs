@@ -335,8 +335,8 @@ impl RunningRoles {
             _ => self.egress.as_mut().map(|it| it.step(input, now, &mut effects)),
         };
         for effect in effects.drain(..) {
- self.carry_out(effect);
- }
+            self.carry_out(effect);
+        }
         self.effects = effects;
     }
 
@@ -350,10 +350,10 @@ impl RunningRoles {
                 }
             }
             Effect::Record(Record::Removed(flow)) => {
- if let Some(maps) = self.kernel.maps() {
- maps.remove(&flow);
- }
- }
+                if let Some(maps) = self.kernel.maps() {
+                    maps.remove(&flow);
+                }
+            }
             Effect::Send(to, Message::Peer(message)) => {
                 match &message {
                     PeerMessage::Forward(packet) | PeerMessage::Deliver(packet, _) => {

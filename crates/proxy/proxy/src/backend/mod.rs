@@ -11,8 +11,8 @@ mod election;
 mod endpoint;
 mod ledger;
 mod reservation;
-mod target_names;
 mod target;
+mod target_names;
 #[cfg(test)]
 mod tests;
 mod waiting;
@@ -32,8 +32,8 @@ pub use self::election::{Lead, Term};
 pub(crate) use self::endpoint::{Endpoint, Found, Machine, Name};
 use self::ledger::Ledger;
 pub use self::reservation::Reservation;
-use self::target_names::{Member, TargetNames};
 pub use self::target::{Downfall, LiveTarget, TargetId};
+use self::target_names::{Member, TargetNames};
 use self::waiting::{Mailboxes, Waiting};
 
 /// The response header with which a target announces itself.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Parser, ValueEnum, value_parser};
+use quorate_command_line::{Remote, block_on};
 use quorate_datapath::{Check, HostOptions, Path, Settings, default_address};
 use quorate_fleet::DaemonOptions;
 use quorate_fleet_catalog::stored::AFFINITIES;
@@ -14,7 +15,6 @@ use quorate_fleet_catalog::{address, change};
 use quorate_protocols::gossip::Roles;
 use quorate_protocols::jlb::{Affinity, Options, ServiceAddress, WEIGHT};
 use quorate_timing::duration::{self, some_seconds};
-use quorate_command_line::{Remote, block_on};
 
 use super::PINS;
 

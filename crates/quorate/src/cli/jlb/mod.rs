@@ -9,12 +9,12 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_command_line::Remote;
 use quorate_datapath::default_address;
 use quorate_fleet_catalog::change::{self, Change};
 use quorate_fleet_catalog::stored::HostSettings;
 use quorate_runtime::clock;
 use quorate_timing::duration;
-use quorate_command_line::Remote;
 
 /// Where programs are pinned, unless a flag says otherwise.
 const PINS: &str = "/sys/fs/bpf";

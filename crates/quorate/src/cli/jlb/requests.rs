@@ -8,6 +8,7 @@ use anyhow::{Context, ensure};
 use http::Method;
 use quorate_client::api::encoded;
 use quorate_cluster_client::Repeat;
+use quorate_command_line::Remote;
 use quorate_fleet::FleetStore;
 use quorate_fleet_catalog::change::{Change, Changed};
 use quorate_fleet_catalog::inquiry::{INQUIRY_TIMEOUT, ask_all};
@@ -16,7 +17,6 @@ use quorate_fleet_catalog::stored::{HostSettings, StoredFleet};
 use quorate_fleet_catalog::{NO_FLEET, PATH};
 use quorate_runtime::clock;
 use serde::de::DeserializeOwned;
-use quorate_command_line::Remote;
 
 pub(super) async fn status(remote: &Remote) -> anyhow::Result<Status> {
     let status: Status = inquire(remote, PATH).await?;

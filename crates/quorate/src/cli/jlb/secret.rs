@@ -11,11 +11,11 @@
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
+use quorate_command_line::Remote;
 use quorate_fleet::FleetStore;
 use quorate_fleet_catalog::change::Changed;
 use quorate_fleet_catalog::stored::{Secret, StoredFleet};
 use tokio::time::{Instant, sleep};
-use quorate_command_line::Remote;
 
 use super::requests;
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use anyhow::bail;
+use quorate_command_line::{Line, Remote, Table, left, right};
 use quorate_fleet_catalog::report::{Probe, Sighting};
 use quorate_fleet_catalog::status::{MachineRow, Seen, ServiceRow, Status, Way};
 use quorate_fleet_catalog::stored::HostSettings;
-use quorate_command_line::{Line, Remote, Table, left, right};
 
 use crate::cli::workflows::date;
 

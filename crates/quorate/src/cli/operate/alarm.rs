@@ -3,8 +3,8 @@
 
 use http::Method;
 use quorate_cluster_client::Repeat;
-use quorate_gateway::v1::{ALARMS_PATH, AlarmList, AlarmName, AlarmRow, ListedAlarm};
 use quorate_command_line::{Line, Remote, Table, left, right};
+use quorate_gateway::v1::{ALARMS_PATH, AlarmList, AlarmName, AlarmRow, ListedAlarm};
 
 use super::chain::KeyspaceNames;
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use quorate_backup::Backup;
+use quorate_command_line::{Remote, Table, aside, left, right};
 use quorate_gateway::v1::{BACKUP_SCHEDULES_PATH, BACKUPS_PATH, BackupList, ScheduleList, ScheduleRow, SilentNode};
 use quorate_timing::duration::approximate;
-use quorate_command_line::{Remote, Table, aside, left, right};
 
 const NO_SCHEDULE: &str = "no node schedules backups: add [backup] to the configuration of one";
 

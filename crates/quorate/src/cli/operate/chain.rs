@@ -5,12 +5,12 @@ use std::slice;
 use std::time::Duration;
 
 use http::Method;
+use quorate_command_line::{Line, Output, Remote, Table, left, node_number, right, say};
 use quorate_gateway::v1::{
     CHAINS_PATH, CanLose, ChainList, ChainReport, Chains, Condition, Copies, KEYSPACES_PATH, KeyspaceList, Length,
     MemberReport, NewHead, OwnRows, STATUS_PATH,
 };
 use serde::Serialize;
-use quorate_command_line::{Line, Output, Remote, Table, left, node_number, right, say};
 
 use super::status::can_lose;
 

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use flate2::read::GzDecoder;
+use quorate_command_line::{Remote, aside, new_file};
 use quorate_gateway::v1::{BUNDLE_MANIFEST, BUNDLE_PATH, Manifest, Missing, bundle_name};
 use quorate_node::folder;
 use quorate_runtime::clock;
 use serde_json::json;
 use tokio::time::timeout;
-use quorate_command_line::{Remote, aside, new_file};
 
 use super::snapshot::bar;
 

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use quorate_command_line::{Output, Remote, Table, aside, emit, left, right, until_ctrl_c};
 use quorate_events::{Event, Severity};
 use quorate_gateway::v1::{EVENTS_LIMIT_MAX, EVENTS_PATH, EventList};
 use quorate_timing::{Backoff, duration};
-use quorate_command_line::{Output, Remote, Table, aside, emit, left, right, until_ctrl_c};
 
 /// The pauses while no node answers.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));

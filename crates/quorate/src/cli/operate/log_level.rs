@@ -5,11 +5,11 @@ use std::time::Duration;
 use anyhow::ensure;
 use futures_util::future::join_all;
 use http::Method;
+use quorate_command_line::{Remote, Table, left, log};
 use quorate_gateway::v1::{LOG_LEVEL_PATH, LogLevel, NewLogLevel};
 use quorate_logging::Level;
 use quorate_timing::duration;
 use serde::Serialize;
-use quorate_command_line::{Remote, Table, left, log};
 
 /// Works with the level of the log of each node in `--endpoints`.
 #[derive(clap::Subcommand, Debug)]

@@ -3,10 +3,10 @@
 use anyhow::ensure;
 use http::Method;
 use quorate_cluster_client::Repeat;
+use quorate_command_line::{Line, Remote, Table, left};
 use quorate_control::swami::called;
 use quorate_gateway::v1::{KEYSPACES_PATH, KeyspaceList, REBALANCE_PATH, RebalancePlan, ShiftRow, Switch};
 use serde_json::Value;
-use quorate_command_line::{Line, Remote, Table, left};
 
 /// How many names a line lists.
 const NAMES_LEN_MAX: usize = 10;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use anyhow::bail;
 use indicatif::ProgressBar;
+use quorate_command_line::{Output, Table, emit, left, right, say};
 use quorate_node::config::{CONFIG_NAME, Config};
 use quorate_node::recovery::{Draft, Holding, KeyspaceSurvey, Survey};
 use quorate_runtime::clock;
 use quorate_timing::duration::approximate;
-use quorate_command_line::{Output, Table, emit, left, right, say};
 
 /// How often the progress bar moves.
 const TICK: Duration = Duration::from_millis(100);

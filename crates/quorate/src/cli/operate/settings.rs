@@ -2,12 +2,12 @@
 
 use http::Method;
 use quorate_client::api::encoded;
+use quorate_command_line::{Line, Remote, Table, left, right};
 use quorate_control::settings::Setting;
 use quorate_gateway::v1::{NewValue, SETTINGS_PATH};
 use quorate_node::config::settings::{SETTINGS, name};
 use quorate_node::settings::{Overview, Used};
 use serde_json::Value;
-use quorate_command_line::{Line, Remote, Table, left, right};
 
 /// Works with the settings of the cluster.
 #[derive(clap::Subcommand, Debug)]

@@ -10,6 +10,8 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate_backup::{Backup, Checksum, Destination, SavedKeyspace, Snapshot, Totals};
 use quorate_cluster_client::SnapshotStream;
+use quorate_command_line::new_file::{self, part_of};
+use quorate_command_line::{Output, Remote, aside, say};
 use quorate_etcd::WITHOUT_KEYSPACE;
 use quorate_etcd_messages::etcdserverpb::kv_client::KvClient;
 use quorate_etcd_messages::etcdserverpb::{PutRequest, SnapshotRequest};
@@ -20,8 +22,6 @@ use quorate_node::{folder, snapshot};
 use serde_json::json;
 use tempfile::NamedTempFile;
 use tokio::task::spawn_blocking;
-use quorate_command_line::new_file::{self, part_of};
-use quorate_command_line::{Output, Remote, aside, say};
 
 /// How long a node may take to assemble a snapshot, before it sends the first byte.
 const ASSEMBLY_MAX: Duration = Duration::from_secs(3_600);

@@ -10,13 +10,13 @@ use anyhow::{Context, bail};
 use bytes::Bytes;
 use http::Method;
 use quorate_client::http::{Connections, error_in};
+use quorate_command_line::{Remote, Table, left, right};
 use quorate_gateway::v1::{TIME_PATH, TimeRow};
 use quorate_model::Instant;
 use quorate_model::time::DRIFT_PER_MILLION;
 use quorate_runtime::clock;
 use quorate_timing::duration;
 use serde::Serialize;
-use quorate_command_line::{Remote, Table, left, right};
 
 /// How often to read a clock. The reading with the shortest request counts.
 const READINGS: usize = 10;

@@ -4,10 +4,10 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
+use quorate_command_line::Output;
 use quorate_runtime::wal::format::WalPosition;
 use quorate_runtime::wal::inspect::{Row, Verdict, inspect, verify};
 use quorate_runtime::wal::{Folder, segment_name};
-use quorate_command_line::Output;
 
 /// Looks at a write-ahead log. Nothing is changed.
 #[derive(clap::Subcommand, Debug)]

@@ -7,8 +7,8 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use quorate_balance::simulation::{Plot, Row, Scenario, Setup};
-use quorate_timing::duration::seconds;
 use quorate_command_line::{Output, Table, emit_paragraph, left, right, say};
+use quorate_timing::duration::seconds;
 
 /// A run keeps every latency: 48 KB for each simulated second.
 const DURATION_MAX: Duration = Duration::from_secs(3600);

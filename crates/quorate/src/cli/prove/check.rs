@@ -7,10 +7,10 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Subcommand
 use quorate_checker::explore::Verdict;
 use quorate_checker::protocols::{Instance, PROTOCOLS, Protocol, Setting, Settings, Values};
 use quorate_checker::{Exploration, trace};
+use quorate_command_line::{Line, Output, Table, emit, emit_paragraph, left, right};
 use quorate_diagram::Diagram;
 use quorate_timing::duration::seconds;
 use serde::Serialize;
-use quorate_command_line::{Line, Output, Table, emit, emit_paragraph, left, right};
 
 use super::drawing::DrawArgs;
 use super::{examples, progress_bar, threads};

@@ -4,8 +4,8 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use quorate_diagram::{Diagram, Kind, Step};
 use quorate_command_line::emit_paragraph;
+use quorate_diagram::{Diagram, Kind, Step};
 
 /// How wide a diagram in the terminal is, in characters.
 const DIAGRAM_WIDTH: usize = 120;

@@ -2,9 +2,9 @@
 
 use anyhow::bail;
 use clap::Args;
+use quorate_command_line::{Output, emit_paragraph, say};
 use quorate_herd_simulation::{Report, Seeds, Settings, run};
 use serde_json::{Value, json};
-use quorate_command_line::{Output, emit_paragraph, say};
 
 use super::simulate::Histories;
 use super::{progress_bar, threads};

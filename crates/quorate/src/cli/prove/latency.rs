@@ -14,11 +14,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use quorate_command_line::{Output, Table, left, right};
 use quorate_timing::duration::approximate;
 use rand::seq::SliceRandom as _;
 use rustix::fs::{Advice, fadvise};
 use serde::Serialize;
-use quorate_command_line::{Output, Table, left, right};
 
 /// Measures how long operations take here, from a register to a disk.
 #[derive(clap::Args, Debug)]

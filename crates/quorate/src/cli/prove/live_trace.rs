@@ -6,13 +6,13 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use quorate_command_line::{Line, Output, Remote, Table, aside, left, right};
 use quorate_diagram::{Diagram, WINDOW_STEPS};
 use quorate_events::Severity;
 use quorate_gateway::v1::{Awaited, NewTrace, RequestList, TRACES_PATH, TraceList, TraceRow, TraceState};
 use quorate_timing::duration;
 use quorate_traces::{EXCERPT_STEPS_MAX, Excerpt, Relation, duration_text};
 use tokio::signal::unix::{SignalKind, signal};
-use quorate_command_line::{Line, Output, Remote, Table, aside, left, right};
 
 use super::drawing::DrawArgs;
 

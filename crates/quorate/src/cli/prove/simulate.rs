@@ -7,9 +7,9 @@ use anyhow::bail;
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use quorate_checker::protocols::{PROTOCOLS, Protocol, Simulation};
 use quorate_checker::simulate::Report;
+use quorate_command_line::{Output, Table, emit_paragraph, left, right, say};
 use quorate_timing::duration::seconds;
 use serde_json::{Value, json};
-use quorate_command_line::{Output, Table, emit_paragraph, left, right, say};
 
 use super::balancing::{BalancingArgs, simulate_balancing};
 use super::drawing::DrawArgs;

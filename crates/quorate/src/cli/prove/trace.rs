@@ -3,10 +3,10 @@
 use anyhow::Context as _;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use quorate_checker::protocols::{PROTOCOLS, Protocol};
+use quorate_command_line::{Output, Remote, Table, aside, emit, left, right, say};
 use quorate_diagram::{Diagram, Step};
 use quorate_traces::{Relation, Verdict, duration_text};
 use serde_json::json;
-use quorate_command_line::{Output, Remote, Table, aside, emit, left, right, say};
 
 use super::live_trace::{self, LiveCommand};
 

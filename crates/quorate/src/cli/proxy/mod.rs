@@ -10,10 +10,10 @@ mod show;
 pub mod targets;
 
 use anyhow::anyhow;
+use quorate_command_line::Remote;
 use quorate_control_plane::daemon::Daemon;
 use quorate_proxy::Options;
 use quorate_service_catalog::split_address;
-use quorate_command_line::Remote;
 
 /// The flags of `quorate proxy`.
 #[derive(clap::Args, Debug)]

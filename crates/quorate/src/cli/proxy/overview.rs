@@ -1,8 +1,8 @@
 //! What `quorate service show` prints for people.
 
+use quorate_command_line::{Line, Table, facts, left, right};
 use quorate_meter::{CertificateLine, Experiment, Figures, Overview, TargetLine};
 use quorate_service_catalog::experiment::{Difference, REQUESTS_MIN, Verdict};
-use quorate_command_line::{Line, Table, facts, left, right};
 
 use super::service::summary;
 

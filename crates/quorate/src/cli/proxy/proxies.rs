@@ -1,9 +1,9 @@
 //! `quorate proxy list`: the proxies that follow a cluster, and what each of them serves.
 
+use quorate_command_line::{Line, Remote, Table, left};
 use quorate_control_plane::reports;
 use quorate_meter::ProxyRow;
 use serde_json::json;
-use quorate_command_line::{Line, Remote, Table, left};
 
 /// Looks at proxies instead of running one.
 #[derive(clap::Subcommand, Clone, Copy, Debug)]

@@ -3,11 +3,11 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
+use quorate_command_line::log::LogArgs;
+use quorate_command_line::{Remote, end_like};
 use quorate_control_plane::register::Registration;
 use quorate_service_catalog::stored::Changed;
 use quorate_timing::duration::{self, some_seconds};
-use quorate_command_line::log::LogArgs;
-use quorate_command_line::{Remote, end_like};
 
 use super::service::say_changed;
 use super::targets::{TargetName, TargetSettings};

@@ -2,12 +2,12 @@
 
 use anyhow::bail;
 use http::Method;
+use quorate_command_line::{Consent, Line, Remote, Table, aside, left, right};
 use quorate_control_plane::taken::{self, NotTaken};
 use quorate_control_plane::{SERVICES_PATH, reports, service_path};
 use quorate_service_catalog::check_name;
 use quorate_service_catalog::stored::{Changed, ServiceList, ServiceRow};
 use serde_json::Value;
-use quorate_command_line::{Consent, Line, Remote, Table, aside, left, right};
 
 use super::settings::Settings;
 use super::show;

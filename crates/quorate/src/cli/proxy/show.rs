@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use quorate_cluster_client::Cluster;
+use quorate_command_line::{Output, Remote, next_screen, until_ctrl_c};
 use quorate_control_plane::{reports, service_path};
 use quorate_meter::{Meter, Overview, Proxies, Sample};
 use quorate_service_catalog::stored::ServiceRow;
 use quorate_timing::duration::some_seconds;
 use tokio::time::sleep;
-use quorate_command_line::{Output, Remote, next_screen, until_ctrl_c};
 
 use super::overview::lines;
 use super::service::name;

@@ -2,11 +2,11 @@
 
 use anyhow::bail;
 use http::Method;
+use quorate_command_line::{Line, Remote, Table, left, right};
 use quorate_control_plane::{SERVICES_PATH, service_path, target_path};
 use quorate_service_catalog::stored::{ServiceList, ServiceRow};
 use quorate_service_catalog::{DEFAULT_GROUP, check_target_address};
 use serde_json::{Value, json};
-use quorate_command_line::{Line, Remote, Table, left, right};
 
 use super::register::{RegisterArgs, register};
 use super::service::{change, name, say_taken};

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
+use quorate_command_line::{Output, Table, left};
 use quorate_node::config::{AuthConfig, ClientTlsConfig, KeyspaceConfig, PeerTlsConfig};
 use quorate_node::folder;
 use quorate_server::{Launch, Overrides, Report, Server, Setting, StatefulSet};
-use quorate_command_line::{Output, Table, left};
 
 use crate::cli::DIE_WITH_PARENT;
 use crate::cli::jlb::machine::NodeRole;

@@ -1,9 +1,9 @@
 //! `quorate list` and `quorate history`: find keys by their names, and see how one came to be.
 
 use quorate_client::api::encoded;
+use quorate_command_line::{Line, Remote, Table, left, right};
 use quorate_gateway::v1::{HISTORY_PATH, KEYS_PATH};
 use serde_json::{Value, json};
-use quorate_command_line::{Line, Remote, Table, left, right};
 
 /// How many entries are asked for at once.
 const PAGE_LEN: usize = 1_000;

@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::bail;
 use clap::builder::NonEmptyStringValueParser;
 use quorate_client::failover::PAUSE_MAX;
+use quorate_command_line::{Line, Remote, until_ctrl_c};
 use quorate_etcd_messages::v3electionpb::LeaderRequest;
 use quorate_etcd_messages::v3electionpb::election_client::ElectionClient;
-use quorate_command_line::{Line, Remote, until_ctrl_c};
 
 use super::lock::{client, lock_duration, run_while_held};
 

@@ -4,9 +4,9 @@ use std::io::BufRead;
 use std::num::NonZeroU32;
 
 use anyhow::{Context, bail};
+use quorate_command_line::{Line, Output};
 use quorate_model::hash::{DIGITS_MAX, hashed, plain, shard};
 use serde_json::json;
-use quorate_command_line::{Line, Output};
 
 /// Makes hashed keys, and turns them back into plain ones.
 #[derive(clap::Subcommand, Debug)]

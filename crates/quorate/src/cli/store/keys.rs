@@ -4,6 +4,7 @@ use std::io::IsTerminal as _;
 
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
+use quorate_command_line::{Consent, Line, Remote};
 use quorate_etcd::{client, convert};
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_etcd_messages::etcdserverpb::kv_client::KvClient;
@@ -11,7 +12,6 @@ use quorate_etcd_messages::mvccpb::KeyValue;
 use quorate_frontend::compare_and_set;
 use quorate_kv::{Delete, LeaseId, Op, OpDone, Put, Span};
 use quorate_node::parse::{self, Fence, prefix_end};
-use quorate_command_line::{Consent, Line, Remote};
 
 use quorate_service_catalog::stored::SERVICES_PREFIX;
 

@@ -5,12 +5,12 @@ use std::io::IsTerminal as _;
 
 use anyhow::ensure;
 use http::Method;
+use quorate_command_line::{Line, Remote, Table, confirm, left, node_number, right};
 use quorate_gateway::v1::{
     CHAINS_PATH, ChainList, KEYSPACES_PATH, KeyspaceList, KeyspaceOptions, KeyspaceRow, Places, Revision, STATUS_PATH,
     Shards,
 };
 use serde_json::{Value, json};
-use quorate_command_line::{node_number, Line, Remote, Table, confirm, left, right};
 
 /// What `show` takes from the status of a keyspace.
 const USAGE: [&str; 3] = ["keys", "bytes", "quota_bytes"];

@@ -13,11 +13,11 @@ use clap::builder::NonEmptyStringValueParser;
 use http::Method;
 use quorate_client::api::{ClaimRow, LOCKS_PATH, LockRow, encoded, path_of};
 use quorate_client::{Client, Lock, LockOptions, Loss, WhenCutOff};
+use quorate_command_line::{Line, Remote, aside, end_like, say};
 use quorate_gateway::v1::LockPage;
 use quorate_job::{Job, StopSignals};
 use quorate_timing::duration;
 use tokio::sync::oneshot;
-use quorate_command_line::{Line, Remote, aside, end_like, say};
 
 /// The environment variable with the leases of all locks around this one. With it, the cluster detects clients that wait for each other in
 /// a ring.

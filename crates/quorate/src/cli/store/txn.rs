@@ -2,12 +2,12 @@
 
 use anyhow::bail;
 use bytes::Bytes;
+use quorate_command_line::{Line, Remote};
 use quorate_etcd::client;
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_etcd_messages::etcdserverpb::kv_client::KvClient;
 use quorate_kv::Txn;
 use quorate_node::parse::{condition, operation, operation_id};
-use quorate_command_line::{Line, Remote};
 
 use super::keys::lines;
 

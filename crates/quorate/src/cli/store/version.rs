@@ -4,10 +4,10 @@ use anyhow::Context;
 use bytes::Bytes;
 use http::{Method, Response, header};
 use quorate_client::api::encoded;
+use quorate_command_line::{Line, Output, Remote, emit};
 use quorate_gateway::v1::VERSIONS_PATH;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use quorate_command_line::{Line, Output, Remote, emit};
 
 use super::keys::value;
 

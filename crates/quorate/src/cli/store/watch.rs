@@ -2,9 +2,9 @@
 
 use anyhow::anyhow;
 use quorate_cluster_client::{Error, Watch};
+use quorate_command_line::{Line, Remote, until_ctrl_c};
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_etcd_messages::mvccpb::Event;
-use quorate_command_line::{Line, Remote, until_ctrl_c};
 
 use super::keys::{KeyArgs, headed};
 

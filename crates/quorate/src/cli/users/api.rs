@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use http::Method;
 use quorate_cluster_client::Error;
-use serde_json::{Value, json};
 use quorate_command_line::{Line, Output, Remote};
+use serde_json::{Value, json};
 
 /// A change in both forms.
 pub(super) struct Change {

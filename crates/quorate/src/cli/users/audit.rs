@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use quorate_client::api::encoded;
+use quorate_command_line::{Remote, Table, aside, left, node_number, right};
 use quorate_gateway::v1::{AUDIT_PATH, AuditPage, AuditRow, SilentNode};
 use quorate_timing::duration;
 use serde_json::json;
-use quorate_command_line::{node_number, Remote, Table, aside, left, right};
 
 /// Which lines to show.
 #[derive(clap::Args, Debug)]

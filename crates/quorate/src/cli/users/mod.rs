@@ -10,11 +10,11 @@ use std::path::PathBuf;
 use anyhow::{Context as _, ensure};
 use http::Method;
 use quorate_client::api::encoded;
+use quorate_command_line::Remote;
 use quorate_frontend::reset_root_password;
 use quorate_node::config::Config;
 use quorate_node::folder;
 use serde_json::{Value, json};
-use quorate_command_line::Remote;
 
 use api::{Change, get, list, text, texts, v1, v3};
 

@@ -6,12 +6,12 @@ use bytes::Bytes;
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use quorate_client::api::encoded;
+use quorate_command_line::{Line, Remote};
 use quorate_etcd::client;
 use quorate_etcd_messages::authpb::Permission;
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_kv::Span;
 use serde_json::{Value, json};
-use quorate_command_line::{Line, Remote};
 
 use super::api::{Change, get, items, list, text, v1, v3};
 

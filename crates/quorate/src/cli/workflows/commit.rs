@@ -2,10 +2,10 @@
 
 use http::Method;
 use quorate_client::api::encoded;
+use quorate_command_line::{Line, Remote, Table, facts, left};
 use quorate_frontend::two_phase_commit::{Report, Trouble};
 use quorate_gateway::v1::{BranchList, COMMITS_PATH, Resolve, Resolved, ShownBranch};
 use serde_json::Value;
-use quorate_command_line::{Line, Remote, Table, facts, left};
 
 /// Works with the branches of transactions that need a person.
 #[derive(clap::Subcommand, Debug)]

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
+use quorate_command_line::{Line, Output, aside, facts};
 use quorate_states_language::execution::SKIP;
 use serde_json::{Value, json};
-use quorate_command_line::{Line, Output, aside, facts};
 
 use super::history::{Reader, is_parked};
 use super::service::{Call, CallError, Service};

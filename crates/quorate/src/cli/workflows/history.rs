@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_command_line::{Line, Output, Table, emit, left, right};
 use quorate_states_language::graph::Replay;
 use quorate_states_language::{Definition, Mark};
 use quorate_timing::Backoff;
 use serde_json::{Value, json};
 use tokio::time::sleep;
-use quorate_command_line::{Line, Output, Table, emit, left, right};
 
 use super::service::{Call, CallError, Service};
 use super::{date, short, word};

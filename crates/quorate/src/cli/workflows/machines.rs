@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{anyhow, bail};
+use quorate_command_line::{Consent, harmless};
 use quorate_jsonata::Sandbox;
 use quorate_states_language::graph::graph as draw;
 use quorate_states_language::{Definition, Diagnostic};
 use quorate_workflow_host::{Review, review};
 use serde_json::{Value, json};
-use quorate_command_line::{Consent, harmless};
 
 use super::service::{Service, account, note};
 use super::source::{Source, Substitutions};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use anyhow::ensure;
-use serde_json::{Value, json};
 use quorate_command_line::{Line, Output, facts};
+use serde_json::{Value, json};
 
 use super::service::{CallError, Service};
 use super::{date, execution_arn, short, word};

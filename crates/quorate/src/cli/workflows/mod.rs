@@ -26,9 +26,9 @@ mod yaml;
 use std::path::Path;
 
 use anyhow::bail;
+use quorate_command_line::{Consent, Line, Remote, Table, left, read_file};
 use quorate_states_language::definition::DEFINITION_BYTES_MAX;
 use serde_json::Value;
-use quorate_command_line::{Consent, Line, Remote, Table, left, read_file};
 
 pub(super) use executions::advice as parking_advice;
 use service::{Service, account};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
 use quorate_command_line::{Output, aside};
+use serde_json::{Value, json};
 
 use super::executions::advice;
 use super::history::is_parked;

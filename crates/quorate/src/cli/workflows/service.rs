@@ -3,10 +3,10 @@
 use std::ops::Deref;
 use std::sync::OnceLock;
 
+use quorate_command_line::{Line, Output, Remote, aside};
 use quorate_worker::StepFunctions;
 use quorate_workflow_host::DEFAULT_ACCOUNT;
 use serde_json::{Value, json};
-use quorate_command_line::{Line, Output, Remote, aside};
 
 use super::routes::DESCRIBE_CALLER;
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use http::Method;
+use quorate_command_line::{Line, Remote, Table, left, right};
 use quorate_gateway::v1::{ShardCount, WORKFLOW_SHARDS_PATH};
 use quorate_workflow_host::ShardList;
-use quorate_command_line::{Line, Remote, Table, left, right};
 
 /// How much longer than `--timeout` the nodes may take to start the new shards.
 const FOUNDING_TIME_MAX: Duration = Duration::from_secs(60);

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use quorate_command_line::{Line, Output};
 use quorate_runtime::clock;
 use quorate_states_language::Definition;
 use quorate_states_language::execution::{Description, Start};
@@ -16,7 +17,6 @@ use quorate_states_language::mock_file::{MOCK_FILE_BYTES_MAX, NoTestCase, TestCa
 use quorate_states_language::test_run::{Obstacle, TEST_EVENTS_MAX, TestRun, test_run};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value, json};
-use quorate_command_line::{Line, Output};
 
 use super::machines::{invalid, parse, role_arn, sandbox};
 use super::service::Service;

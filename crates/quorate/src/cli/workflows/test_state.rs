@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{anyhow, bail, ensure};
+use quorate_command_line::{facts, harmless};
 use quorate_states_language::Definition;
 use quorate_states_language::definition::Kind;
 use quorate_states_language::json::without_nulls;
 use serde_json::{Value, json};
-use quorate_command_line::{facts, harmless};
 
 use super::machines::{invalid, parse, role_arn};
 use super::service::{Call, CallError, Service};

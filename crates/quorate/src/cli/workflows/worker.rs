@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::ensure;
+use quorate_command_line::{Output, Remote, aside, mention};
 use quorate_server::interrupted;
 use quorate_timing::duration::some_seconds;
 use quorate_worker::{Report, WorkerSettings, is_program};
 use serde_json::json;
-use quorate_command_line::{Output, Remote, aside, mention};
 
 use super::service::Service;
 use super::{arn, word};

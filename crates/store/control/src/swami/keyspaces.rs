@@ -26,8 +26,8 @@ use quorate_model::Feature;
 use quorate_model::hash::Shard;
 use quorate_model::{NodeId, wire_enum, wire_struct};
 
-use super::roles::role_for;
 use super::refusal::Refusal;
+use super::roles::role_for;
 use super::system::{Answer, CHAIN_COUNT_MAX, CHAIN_LENGTH_MAX, Chain, State};
 use quorate_protocols::abd;
 use quorate_protocols::chain::Configuration;

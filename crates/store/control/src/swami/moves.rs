@@ -32,8 +32,8 @@ use alloc::vec::Vec;
 use quorate_model::NodeId;
 
 use super::keyspaces::{DEFAULT, Keyspace, Replication};
-use super::roles::{Roles, role_for};
 use super::refusal::Refusal;
+use super::roles::{Roles, role_for};
 use super::system::{Answer, CHAIN_LENGTH_MAX, State};
 pub use duty::Pass;
 use quorate_protocols::chain::{Change, Configuration};

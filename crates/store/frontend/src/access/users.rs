@@ -180,7 +180,8 @@ impl Users {
         sleep(TERM_WITH_DRIFT).await;
         let is_alive = || {
             let known_nodes = self.topology.membership.as_ref().map(Membership::known_nodes);
-            known_nodes.is_some_and(|known_nodes| known_nodes.get(node).is_some_and(|known| known.standing == Standing::Alive))
+            known_nodes
+                .is_some_and(|known_nodes| known_nodes.get(node).is_some_and(|known| known.standing == Standing::Alive))
         };
         while matches!(status, Status::Prepared(_))
             && is_alive()

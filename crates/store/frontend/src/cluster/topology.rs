@@ -265,7 +265,8 @@ impl Topology {
     /// Waits until a node falls silent, but at least for `min`. What is silent already does not count: the node may only get no datagrams,
     /// and a distant one may be slow to dial.
     pub(crate) async fn until_silent(&self, node: NodeId, min: Duration) {
-        let known_nodes = self.membership.as_ref().map(Membership::watch).filter(|known_nodes| !known_nodes.borrow().is_silent(node));
+        let known_nodes =
+            self.membership.as_ref().map(Membership::watch).filter(|known_nodes| !known_nodes.borrow().is_silent(node));
         let links = self.silent_links.clone().filter(|links| !links.borrow().contains(&node));
         let directory = Some(self.mounts.directory()).filter(|directory| directory.borrow().state.works(node));
         let suspected = async {

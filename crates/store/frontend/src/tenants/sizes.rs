@@ -44,7 +44,8 @@ fn steps(topology: &Topology, state: &State, quotas: &[UserQuota]) -> BTreeMap<u
         return steps;
     }
     let known_nodes = topology.membership.as_ref().map(Membership::known_nodes).unwrap_or_default();
-    let is_alive = |node| node == topology.me() || known_nodes.get(node).is_some_and(|it| it.standing == Standing::Alive);
+    let is_alive =
+        |node| node == topology.me() || known_nodes.get(node).is_some_and(|it| it.standing == Standing::Alive);
     let reports = |number: &&u32| state.members(**number).iter().find(|node| is_alive(**node)) == Some(&topology.me());
     for quota in quotas {
         let step_bytes = (quota.quota_bytes / PRECISION / quota.keyspaces.len().max(1) as u64).max(1);

@@ -6,11 +6,11 @@
 mod admission;
 mod disk_shortage;
 mod gossip;
-mod not_serving;
 mod lessor;
 mod log_adapter;
 mod metrics;
 mod move_reporter;
+mod not_serving;
 mod peer_rpc;
 mod processes;
 mod registers;
@@ -32,11 +32,11 @@ use quorate_storage::{DiskTable, KEY_BYTES_MAX};
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub use gossip::{GossipAdapter, is_counted_by, is_of_replica};
-pub use not_serving::NotServing;
 pub use log_adapter::{AdapterOptions, Founding, KeyspaceSide, LogAdapter, OrderedBy, Schedule, SecondaryKeyspace};
 pub use metrics::LoopMetrics;
 pub(crate) use metrics::STORE_RUNS_HELP;
 pub use move_reporter::MoveReporter;
+pub use not_serving::NotServing;
 pub use processes::{Message, Record, Role, Timer};
 pub use registers::{RegisterAdapter, RegisterAnswer, RegisterLoopRequest, RegisterRequest, Registers};
 pub use reply_to::ReplyTo;

@@ -18,10 +18,10 @@
 //! No decision that must be correct depends on membership.
 
 mod headroom;
+mod known_nodes;
 mod load;
 mod metrics;
 mod resolver;
-mod known_nodes;
 mod thread;
 
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ use quorate_runtime::datagram::{DatagramMetrics, PAYLOAD_BYTES_MAX, RecordFile};
 use quorate_runtime::wal::{Disk, Folder};
 use tokio::sync::{mpsc, oneshot, watch};
 
-pub use known_nodes::{Change, Changes, KnownNodes, KnownNode, Standing};
+pub use known_nodes::{Change, Changes, KnownNode, KnownNodes, Standing};
 
 use crate::config::{Config, GossipKey, key_ring};
 
@@ -140,7 +140,10 @@ impl Membership {
             return Err(ended.await.ok().and_then(Result::err).unwrap_or_else(|| anyhow!("gossip did not start")));
         };
         let ended = async { ended.await.unwrap_or_else(|_| Err(anyhow!("gossip broke an invariant"))) };
-        Ok((Self(Arc::new(Shared { me, cluster: config.cluster.clone(), known_nodes, requests, datagrams, gauges })), ended))
+        Ok((
+            Self(Arc::new(Shared { me, cluster: config.cluster.clone(), known_nodes, requests, datagrams, gauges })),
+            ended,
+        ))
     }
 
     /// This node.

@@ -14,8 +14,8 @@ use quorate_runtime::datagram::{DatagramHost, DatagramMetrics, Datagrams, KeyRin
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout_at};
 
-use super::load::LoadMeter;
 use super::known_nodes::{KnownNodes, Standing};
+use super::load::LoadMeter;
 use super::{Gauges, Request, resolver};
 
 /// How often the load is measured.

@@ -99,7 +99,8 @@ impl<D: FlowDirectory> Tracker<D> {
         let untried = self.host_loads.fittest(&Vec::from_iter(untried), &flow.service);
         let verdict = untried.first().and_then(|host| self.host_loads.verdict(*host, &flow.service));
         let rejections = offers.made.iter().filter(|(offer, _)| hosts.contains(&offer.host));
-        let weighed = |host, load: Load| (load.reason, (u64::from(load.flows) << 16) / self.host_loads.weight(host), host);
+        let weighed =
+            |host, load: Load| (load.reason, (u64::from(load.flows) << 16) / self.host_loads.weight(host), host);
         let least_loaded = rejections.filter_map(|(offer, load)| Some(weighed(offer.host, (*load)?))).min();
         let has_hops = is_endless || offers.hops() + 1 < self.options.hops_max as usize;
         match least_loaded {

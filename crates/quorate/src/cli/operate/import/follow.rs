@@ -3,6 +3,7 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
+use quorate_command_line::{Output, mention};
 use quorate_etcd_import::{Event, Import, Observer, Source};
 use quorate_kv::Revision;
 use quorate_node::recovery::{NewCluster, Restored};
@@ -10,7 +11,6 @@ use rustix::process::{Signal, getpid, kill_process};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
-use quorate_command_line::{Output, mention};
 
 use crate::cli::operate::snapshot::{download_counter, versions_counter};
 

@@ -7,12 +7,12 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
 use quorate_backup::{Checksum, Snapshot};
+use quorate_command_line::{CredentialArgs, Output};
 use quorate_etcd_import::Source;
 use quorate_node::config::Config;
 use quorate_node::folder;
 use quorate_node::recovery::{Bump, NewCluster};
 use quorate_node::snapshot::is_first_format;
-use quorate_command_line::{CredentialArgs, Output};
 
 use super::snapshot::{report, versions_counter};
 

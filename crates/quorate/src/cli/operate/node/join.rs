@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
 use http::Method;
+use quorate_command_line::{Output, Remote, say};
 use quorate_gateway::v1::{NODES_PATH, Newcomer, Welcome};
 use quorate_node::bootstrap::note_new;
 use quorate_node::config::{ClientTlsConfig, Config, NodeRole, PeerTlsConfig};
@@ -11,7 +12,6 @@ use quorate_node::folder;
 use quorate_node::peer_tls::{Admission, Secrets, Ticket};
 use quorate_protocols::gossip::ZONE_BYTES_MAX;
 use quorate_tls::{Identity, Trust};
-use quorate_command_line::{Output, Remote, say};
 
 /// Where a new node will be.
 #[derive(clap::Args, Debug)]

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use http::Method;
+use quorate_command_line::{Line, Remote, Table, aside, facts, left, node_number, right};
 use quorate_gateway::v1::{CHAINS_PATH, ChainList, KEYSPACES_PATH, KeyspaceList, NODES_PATH, NodeList, NodeRow};
 use quorate_timing::duration::approximate;
 use serde_json::{Value, json};
-use quorate_command_line::{node_number, Line, Remote, Table, aside, facts, left, right};
 
 use join::{JoinArgs, join};
 use trust::{CaCommand, TicketArgs};

@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use http::Method;
+use quorate_command_line::{Output, Remote, aside, say};
 use quorate_gateway::v1::{AcceptedTicket, CaStatus, NewTicket};
 use quorate_node::hex;
 use quorate_node::peer_tls::Ticket;
 use quorate_timing::duration::some_seconds;
 use serde_json::json;
-use quorate_command_line::{Output, Remote, aside, say};
 
 /// How often the progress of a change is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use anyhow::bail;
 use quorate_cluster_client::{Error, START};
+use quorate_command_line::{Line, Remote, Table, left, right};
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_etcd_messages::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_gateway::v1::{CHAINS_PATH, CanLose, ChainList, SETTINGS_PATH};
 use quorate_node::settings::Overview;
 use serde::Serialize;
-use quorate_command_line::{Line, Remote, Table, left, right};
 
 use super::{chain, settings};
 

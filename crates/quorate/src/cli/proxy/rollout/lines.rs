@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use quorate_command_line::{Line, Table, left, right};
 use quorate_timing::duration::approximate;
 use serde_json::Value;
-use quorate_command_line::{Line, Table, left, right};
 
 use super::status::{Rollout, State};
 use crate::cli::workflows::parking_advice;

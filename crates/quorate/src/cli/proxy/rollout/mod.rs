@@ -12,9 +12,9 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use http::Method;
 use quorate_cluster_client::{Cluster, ErrorKind};
+use quorate_command_line::{Line, Output, Remote, aside, emit};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
-use quorate_command_line::{Line, Output, Remote, aside, emit};
 
 use super::service::name;
 use status::{Rollout, State};

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use http::{Method, StatusCode};
 use quorate_cluster_client::{Cluster, ErrorKind};
+use quorate_command_line::aside;
 use quorate_control_plane::service_path;
 use quorate_meter::ReportList;
 use quorate_service_catalog::DEFAULT_GROUP;
@@ -14,7 +15,6 @@ use quorate_service_catalog::stored::ServiceRow;
 use quorate_timing::duration::{self, some_seconds};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
-use quorate_command_line::aside;
 
 use super::{MACHINE_PREFIX, POLL_PAUSE, WORKFLOW, name, status};
 use crate::cli::workflows::{definition_as_json, read_definition, unique_name};

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use quorate_cluster_client::{Session, whole_seconds};
+use quorate_command_line::{Line, Remote};
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_etcd_messages::etcdserverpb::lease_client::LeaseClient;
-use quorate_command_line::{Line, Remote};
 
 use super::{granted_line, no_lease, renewed_line, revoked_line, times_line};
 

@@ -12,12 +12,12 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use quorate_cluster_client::{Error, Repeat, Session};
+use quorate_command_line::{Line, Output, Remote, aside, emit, until_ctrl_c};
 use quorate_control::swami::DEFAULT;
 use quorate_gateway::v1::{GrantedLease, LEASES_PATH, LeasePage, LeasedKey, NewLease, ShownLease};
 use quorate_node::parse;
 use quorate_timing::duration::some_seconds;
 use serde::de::{DeserializeOwned, IgnoredAny};
-use quorate_command_line::{Line, Output, Remote, aside, emit, until_ctrl_c};
 
 /// How many leases or keys one request asks for.
 const PAGE_LEN: u32 = 1_000;

@@ -92,7 +92,7 @@ impl Checkpoints {
     /// Orders a checkpoint between those that cut the log, if the writes take too much [memory](crate::memory).
     pub fn order_for_memory(
         &mut self,
-        replica: &Replica,
+        replica: &mut Replica,
         observation: &Observation,
         cx: &mut AdapterContext<'_, Role>,
     ) {
@@ -148,7 +148,7 @@ fn keeps_log_for_absent(replica: &Replica, cx: &AdapterContext<'_, Role>) -> boo
 
 /// Orders a checkpoint, and lets go of the memory of the writes before it.
 pub(super) fn order_checkpoint(
-    replica: &Replica,
+    replica: &mut Replica,
     observation: &Observation,
     cx: &mut AdapterContext<'_, Role>,
 ) -> Result<(), Busy> {

@@ -38,7 +38,7 @@ impl Lull {
     }
 
     /// Orders the checkpoint of a lull. The default keyspace never sleeps, and needs none.
-    pub fn checkpoint(&mut self, replica: &Replica, observation: &Observation, cx: &mut AdapterContext<'_, Role>) {
+    pub fn checkpoint(&mut self, replica: &mut Replica, observation: &Observation, cx: &mut AdapterContext<'_, Role>) {
         if replica.secondary.is_none() {
             return;
         }
