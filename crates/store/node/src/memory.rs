@@ -65,7 +65,7 @@ impl MemoryBudget {
             self.store_options.cached_bytes(),
         );
         let writes = BYTES_PER_LOG_BYTE * self.grown_bytes.load(Ordering::Relaxed);
-        page.gauge("quorate_memory_writes_bytes", "About what the writes since the last checkpoints take.", writes);
+        page.gauge("quorate_memory_writes_bytes", "About what the writes since the last checkpoints take. A keyspace that starts or wakes counts its whole log.", writes);
     }
 }
 

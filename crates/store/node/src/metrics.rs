@@ -288,7 +288,7 @@ pub(crate) fn cpu_time() -> Option<Duration> {
 fn put_member(member_id: u64, quota_bytes: u64, page: &mut Page) {
     // etcd always has a quota, and its alerts compare the size of the store with it: with 0 they would always fire.
     if quota_bytes > 0 {
-        page.gauge("etcd_server_quota_backend_bytes", "The quota.", quota_bytes);
+        page.gauge("etcd_server_quota_backend_bytes", "`quota_bytes`; only if it is set.", quota_bytes);
     }
     page.labelled(&[("server_id", &format!("{member_id:x}"))], |page| {
         page.gauge("etcd_server_id", "This member.", true)

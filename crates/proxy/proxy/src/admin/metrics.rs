@@ -97,7 +97,11 @@ fn put_served(served: &Served, page: &mut Page) {
     }
     if served.service.election.is_some() {
         let fence = report.targets.iter().find_map(|target| target.fence).unwrap_or(0);
-        page.gauge("quorate_proxy_election_fence", "The fence of the target that leads, or 0.", fence);
+        page.gauge(
+            "quorate_proxy_election_fence",
+            "The fence of the target that leads the service's election, or 0.",
+            fence,
+        );
     }
 }
 
@@ -152,7 +156,11 @@ fn put_denials(denials: &Denials, page: &mut Page) {
 
 fn put_group(counts: &Counts, page: &mut Page) {
     let Counts { requests, errors, abandoned, latency } = counts;
-    page.counter("quorate_proxy_abandoned_total", "Attempts whose client left before the answer.", *abandoned);
+    page.counter(
+        "quorate_proxy_abandoned_total",
+        "Further attempts, whose client left before the head of the response.",
+        *abandoned,
+    );
     page.counter("quorate_proxy_requests_total", "Attempts that a group's targets answered or failed.", *requests);
     page.counter("quorate_proxy_errors_total", "Attempts that failed.", *errors);
 

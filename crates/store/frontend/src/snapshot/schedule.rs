@@ -233,12 +233,16 @@ impl ScheduleStatus {
     fn put_metrics(&self, page: &mut Page) {
         let [interval, duration] = [self.interval_ms, self.duration_ms].map(Duration::from_millis);
         let (time_s, bytes) = self.newest.as_ref().map_or((0, 0), |newest| (newest.time_s, newest.bytes));
-        page.gauge("quorate_backup_last_success_timestamp_seconds", "When the newest backup began; 0 is none.", time_s);
+        page.gauge(
+            "quorate_backup_last_success_timestamp_seconds",
+            "When the newest backup at the destination began; 0 if the node has seen none.",
+            time_s,
+        );
         page.gauge("quorate_backup_last_bytes", "The size of the newest backup.", bytes);
         let lacking = self.newest.as_ref().map_or(0, |newest| newest.lacking_keyspaces);
         page.gauge(
             "quorate_backup_last_lacking_keyspaces",
-            "Keyspaces that the newest backup could not read.",
+            "The `local` keyspaces that it lacks, because they could not be read.",
             lacking,
         );
         page.gauge("quorate_backup_last_duration_seconds", "How long this node's last backup took.", duration);

@@ -127,11 +127,15 @@ impl Directory {
 }
 
 fn put_unfit(is_unfit: bool, page: &mut Page) {
-    page.gauge("quorate_node_unfit", "1 for each node that is in trouble, or on probation.", is_unfit);
+    page.gauge("quorate_node_unfit", "1 for each unfit node of the cluster, with the labels `node` and `trouble`; 0, without labels, if there is none.", is_unfit);
 }
 
 fn put_copies(copies: u32, wanted: u32, page: &mut Page) {
-    page.gauge("quorate_keyspace_copies", "How many live nodes have a keyspace, whatever its kind.", copies);
+    page.gauge(
+        "quorate_keyspace_copies",
+        "Nodes that have it and that gossip does not call dead or left, whatever its kind.",
+        copies,
+    );
     let help = "How many copies a keyspace lacks, whatever its kind.";
     page.gauge("quorate_keyspace_copies_missing", help, wanted.saturating_sub(copies));
 }

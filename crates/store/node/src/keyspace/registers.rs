@@ -267,7 +267,11 @@ impl HostAdapter<Role> for RegisterAdapter {
                 put_wal_metrics(cx.wal(), page);
                 page.gauge("quorate_registers_waiting", "Requests that wait for a quorum.", self.callers.len());
                 let is_complete = storage.is_some_and(abd::Storage::is_complete);
-                page.gauge("quorate_registers_whole", "Whether the node's storage counts.", is_complete);
+                page.gauge(
+                    "quorate_registers_whole",
+                    "`quorum`: 1 when this node's storage counts towards quorums.",
+                    is_complete,
+                );
                 let help = "About how many bytes the registers take, those that were deleted included.";
                 page.gauge("quorate_registers_bytes", help, storage.map_or(0, abd::Storage::weight));
                 let help = "Keys that were deleted: each keeps its name and its version.";
