@@ -2,31 +2,13 @@
 
 import { Failure, get, type Int, open } from "./http";
 import type { Listed, Silent } from "./users";
+import type * as api from "./schema";
 
-export interface Backup {
-  name: string;
-  time_s: number;
-  revision: Int;
-  bytes: number;
-}
+export type Backup = api.Backup;
+export type Schedule = api.ScheduleRow;
+export type BackupList = api.BackupList;
 
-export interface Schedule {
-  node: number;
-  to: string;
-  interval_ms: number;
-  keep: number;
-  without: string[];
-  newest?: Backup;
-  /** Only while the node's last attempt has failed. */
-  failure?: { time_ms: number; since_ms: number; reason: string };
-  next_ms: number;
-}
-
-export interface BackupList extends Listed {
-  backups: Backup[];
-}
-
-export function loadSchedules(signal: AbortSignal): Promise<{ schedules: Schedule[]; unanswered: Silent[] }> {
+export function loadSchedules(signal: AbortSignal): Promise<api.ScheduleList> {
   return get("v1/backups/schedules", signal);
 }
 

@@ -1,113 +1,24 @@
-// Nodes, chains and keyspaces, with the fields of `/v1` that the pages use.
+// Nodes, chains and keyspaces.
 
 import { type Polled, usePoll } from "../poll";
 import { get, type Int, request } from "./http";
 import type { User } from "./user";
+import type * as api from "./schema";
 
-export interface Node {
-  node: number;
-  name: string;
-  standing: "alive" | "suspected" | "dead" | "left" | "unknown";
-  wanted?: "in service" | "draining" | "leaving" | "removed";
-  client?: string;
-  zone?: string;
-  roles?: string[];
-  version?: string;
-}
+export type Node = api.NodeRow;
+export type NodeStatus = api.NodeStatus;
+export type SilentNode = api.SilentNode;
+export type Member = api.MemberReport;
+export type Chain = api.ChainReport;
+export type Alarm = api.KeyspaceAlarm;
+export type Keyspace = api.KeyspaceRow;
+export type KeyspaceStatus = api.KeyspaceStatus;
 
-/** What a node says about itself. */
-export interface NodeStatus {
-  node: number;
-  problems: string[];
-  connections: number;
-  memory_bytes: number;
-  started_ms: number;
-}
+/** What the pages know of the status also when the node knows only what gossip says. */
+type Known = "asked" | "unanswered" | "alarms" | "system" | "system_answered" | "has_majority" | "chains";
+type Status = Pick<api.ClusterStatus, Known> & Partial<Omit<api.ClusterStatus, Known | "nodes">>;
 
-export interface SilentNode {
-  node: number;
-  reason: string;
-}
-
-/** All but the first two fields are missing if the node is silent. */
-export interface Member {
-  node: number;
-  place: "head" | "middle" | "tail" | "alone" | "joiner";
-  standing?: "member" | "joiner" | "none";
-  lag?: Int | null;
-  lease_ms?: Int;
-  sync_ms?: Int;
-  trouble?: string | null;
-}
-
-export interface Chain {
-  keyspace: number;
-  wanted: number;
-  least_copies: number;
-  condition: "whole" | "short" | "no_spare_copy" | "growing" | "waiting" | "held";
-  /** Whether the joiner has a whole copy, and follows from afar. */
-  is_followed?: boolean;
-  /** The head first, and the joiner last. */
-  members: Member[];
-}
-
-export interface Alarm {
-  keyspace: number;
-  node: Int;
-  alarm: "NOSPACE" | "CORRUPT";
-}
-
-export interface Keyspace {
-  keyspace: number;
-  name: string;
-  prefix: string;
-  replication: "chain" | "consensus" | "quorum" | "gossip" | "local";
-  nodes: number[];
-  revision: Int | null;
-  moves_to?: number[];
-  sleeps?: boolean;
-}
-
-export interface KeyspaceStatus extends Keyspace {
-  keys: Int | null;
-  bytes: number | null;
-  reads_per_s: number;
-  writes_per_s: number;
-}
-
-interface Status {
-  /** The node that answered. */
-  asked: number;
-  unanswered: SilentNode[];
-  alarms: Alarm[];
-  parked_executions?: number;
-  stuck_executions?: number;
-  branches_in_doubt?: number;
-  /** The members of the `_system` log. */
-  system: number[];
-  system_answered: number[];
-  has_majority: boolean;
-  /** A keyspace of `null` is the `_system` log. */
-  can_lose?: {
-    nodes: number;
-    keyspace: number | null;
-    zones: { zone: string; can_lose: boolean; keyspace: number | null }[];
-    advice?: string;
-  } | null;
-  chains: Chain[];
-  /** The nodes through which work does not get. A message says what is the matter, and then what to do. */
-  unfit?: { node: number; is_fault: boolean; message: string }[];
-  /** The pairs of nodes whose messages go through a third one. */
-  detours?: [number, number][];
-}
-
-/** How the cluster would place its chains better. */
-export interface Plan {
-  on: boolean;
-  moving: string[];
-  shifts: { name: string; before: number[]; after: number[]; why: string }[];
-  pinned: string[];
-}
+export type Plan = api.RebalancePlan;
 
 export interface Cluster extends Status {
   nodes: Node[];
@@ -120,13 +31,7 @@ export interface Cluster extends Status {
   undecided?: string;
 }
 
-export interface RoundTrip {
-  from: number;
-  to: number;
-  ms?: number;
-  /** Why there is no time. */
-  reason?: string;
-}
+export type RoundTrip = api.RoundTrip;
 
 /** The nodes of the last answer, to which the user can turn when this node is gone. */
 export let otherNodes: Node[] = [];
@@ -141,10 +46,10 @@ export function useCluster(user: User): Polled<Cluster> {
 }
 
 async function loadCluster(signal: AbortSignal): Promise<Omit<Cluster, "keyspaces">> {
-  const { asked, nodes } = await get<{ asked: number; nodes: Node[] }>("v1/nodes", signal);
+  const { asked, nodes } = await get<api.NodeList>("v1/nodes", signal);
   otherNodes = nodes.filter((node) => node.node !== asked && node.standing === "alive");
   try {
-    const status = await get<Status & { nodes: NodeStatus[] }>("v1/status", signal);
+    const status = await get<api.ClusterStatus>("v1/status", signal);
     return { ...status, nodes, statuses: status.nodes };
   } catch (error) {
     const nothing = { statuses: [], unanswered: [], alarms: [], system: [], system_answered: [], chains: [] };
@@ -153,15 +58,15 @@ async function loadCluster(signal: AbortSignal): Promise<Omit<Cluster, "keyspace
 }
 
 async function loadKeyspaceStatus(signal: AbortSignal): Promise<KeyspaceStatus[]> {
-  return (await get<{ keyspaces: KeyspaceStatus[] }>("v1/status/keyspaces", signal)).keyspaces;
+  return (await get<api.KeyspaceStatusList>("v1/status/keyspaces", signal)).keyspaces;
 }
 
 export async function loadRoundTrips(signal: AbortSignal): Promise<RoundTrip[]> {
-  return (await get<{ round_trips: RoundTrip[] }>("v1/status/round-trips", signal)).round_trips;
+  return (await get<api.RoundTripList>("v1/status/round-trips", signal)).round_trips;
 }
 
 export async function loadKeyspaces(signal: AbortSignal): Promise<Keyspace[]> {
-  return (await get<{ keyspaces: Keyspace[] }>("v1/keyspaces", signal)).keyspaces;
+  return (await get<api.KeyspaceList>("v1/keyspaces", signal)).keyspaces;
 }
 
 /** Makes a linearizable read. The reason is empty if the node serves. */

@@ -1,29 +1,11 @@
 // The events of the cluster. After the first answer, a page asks only for those that are later than its cursor.
 
 import { get, type Int } from "./http";
+import type * as api from "./schema";
 
-export interface ClusterEvent {
-  time: string;
-  by: number;
-  number: Int;
-  severity: "info" | "warning" | "error";
-  kind: string;
-  node?: number;
-  keyspace?: string;
-  /** The daemon that sent it, as `proxy/NAME` or `jlb/NAME`. */
-  source?: string;
-  service?: string;
-  message: string;
-  reason?: string;
-}
+export type ClusterEvent = api.Event;
 
-export interface Events {
-  /** The oldest first. */
-  events: ClusterEvent[];
-  /** The nodes whose events are missing. */
-  unreached: number[];
-  cursor: string;
-}
+export type Events = Omit<api.EventList, "asked">;
 
 export function eventId(event: ClusterEvent): string {
   return `${event.by}/${event.number}`;

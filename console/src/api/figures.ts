@@ -2,6 +2,7 @@
 
 import type { SilentNode } from "./cluster";
 import { get } from "./http";
+import type * as api from "./schema";
 
 /** As many as a node keeps. */
 const SAMPLES_MAX = 150;
@@ -10,30 +11,9 @@ const SAMPLES_MIN = 10;
 /** The charts wait this many intervals for the newest sample of a node, so that a sum does not lack it. */
 const LATE_INTERVALS_MAX = 2;
 
-export interface Percentiles {
-  p50: number;
-  p99: number;
-}
-
-export interface Sample {
-  time_ms: number;
-  reads_per_s: number;
-  writes_per_s: number;
-  refusals_per_s: number;
-  read_ms?: Percentiles;
-  write_ms?: Percentiles;
-  sync_ms?: Percentiles;
-  cpu_cores: number;
-  memory_bytes: number;
-}
-
-export interface Figures {
-  now_ms: number;
-  interval_ms: number;
-  nodes: { node: number; samples: Sample[] }[];
-  unanswered: SilentNode[];
-  cursor: string;
-}
+export type Percentiles = api.Percentiles;
+export type Sample = api.Sample;
+export type Figures = api.FigureList;
 
 /** `path` is that of all nodes' figures, or of the serving node's. */
 export async function loadFigures(path: string, signal: AbortSignal, last: Figures | undefined): Promise<Figures> {

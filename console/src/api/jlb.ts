@@ -2,62 +2,16 @@
 
 import { fromText } from "../bytes";
 import { get, type Int, request } from "./http";
+import type * as api from "./schema";
 
 /** The permissions on this key decide who sees the fleet, and who changes it. */
 export const FLEET_KEY = fromText("quorate/jlb/fleet");
 
-export interface Traffic {
-  packets: Int;
-  bytes: Int;
-}
-
-export interface Report {
-  path: string | null;
-  /** Nodes of earlier releases leave out the optional fields. */
-  path_notes?: string[];
-  weight?: number | null;
-  /** The reason, by service. */
-  unfit?: Record<string, string>;
-  /** By reason. */
-  rejections?: Record<string, Int>;
-  /** By role. */
-  flows: Record<string, Int>;
-  load: number | null;
-  limit: number | null;
-  rejected: Int;
-  xdp_packets: Int;
-  user_space_packets: Int;
-  /** By reason. */
-  dropped: Record<string, Int>;
-}
-
-export interface Machine {
-  address: string;
-  roles: string[];
-  services?: string[];
-  draining: boolean;
-  state: string;
-  report: Report | null;
-}
-
-export interface Service {
-  service: string;
-  hosts: number;
-  fit_hosts?: number | null;
-  announced_by?: number;
-  probe?: { took_us: Int; error: string | null } | null;
-  traffic: Traffic;
-}
-
-export interface Fleet {
-  /** 0 if the cluster has no fleet. */
-  revision: Int;
-  machines: Machine[];
-  services: Service[];
-  /** The hosts that are drained and not in the fleet. */
-  away: string[];
-  problems: string[];
-}
+export type Traffic = api.JlbTraffic;
+export type Report = api.JlbReport;
+export type Machine = api.JlbMachine;
+export type Service = api.JlbService;
+export type Fleet = api.FleetStatus;
 
 export interface MeasuredFleet extends Fleet {
   /** By `performance.now()`. */
@@ -67,19 +21,8 @@ export interface MeasuredFleet extends Fleet {
   rates: Map<string, number>;
 }
 
-export interface Sighting {
-  machine: string;
-  role: string;
-  service: string;
-  host: string;
-  decided_by: string | null;
-  since_ms: Int | null;
-}
-
-export interface Way {
-  sightings: Sighting[];
-  silent: string[];
-}
+export type Sighting = api.Seen;
+export type Way = api.Way;
 
 export async function loadFleet(signal: AbortSignal, last: MeasuredFleet | undefined): Promise<MeasuredFleet> {
   const fleet = await get<Fleet>("v1/jlb", signal);

@@ -3,6 +3,7 @@
 
 import { type Bytes, fromBase64, fromField, inUrl } from "../bytes";
 import { asFailure, Failure, get, type Int, request } from "./http";
+import type * as api from "./schema";
 
 export const PAGE_ROWS = 100;
 const HISTORY_ROWS = 20;
@@ -52,12 +53,11 @@ export function listingPath(prefix: Bytes, delimiter: Bytes, search: Bytes): str
 }
 
 export async function loadListing(path: string, signal: AbortSignal): Promise<Listing> {
-  type Page = { keys: { value_bytes: number; lease?: string }[]; prefixes: { keyspace?: string }[]; next?: string };
   const prefixes: Name[] = [];
   const keys: Name[] = [];
   let next: string | undefined = path;
   for (let asked = 0; next && asked < REQUESTS_MAX && prefixes.length + keys.length < PAGE_ROWS; asked++) {
-    const page: Page = await get(next.slice(1), signal);
+    const page: api.NamePage = await get(next.slice(1), signal);
     for (const row of page.prefixes) {
       prefixes.push({ name: fromField(row, "prefix"), isPrefix: true, keyspace: row.keyspace });
     }
@@ -70,7 +70,7 @@ export async function loadListing(path: string, signal: AbortSignal): Promise<Li
 }
 
 export async function loadCount(prefix: Bytes, signal: AbortSignal): Promise<Int> {
-  return (await get<{ count: Int }>(`v1/keys/count?prefix=${inUrl(prefix)}`, signal)).count;
+  return (await get<api.KeyCount>(`v1/keys/count?prefix=${inUrl(prefix)}`, signal)).count;
 }
 
 /** `null` if the key does not exist. */

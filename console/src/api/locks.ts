@@ -3,35 +3,11 @@
 import { type Bytes, fromField, inUrl } from "../bytes";
 import { get, type Int, request } from "./http";
 import { PAGE_ROWS } from "./keys";
+import type * as api from "./schema";
 
-export interface Claim {
-  lease: string;
-  fence: Int;
-  shared: boolean;
-  owner?: string;
-  reason?: string;
-  since_ms?: Int;
-  /** Missing if the lock never ends. */
-  left_ms?: Int;
-}
-
-export interface Lock {
-  name: string;
-  holders: Claim[];
-  waiters: Claim[];
-}
-
-export interface Lease {
-  lease: string;
-  term_ms: Int;
-  left_ms: Int;
-}
-
-interface Paged {
-  next?: string;
-  /** The keyspaces that did not answer. */
-  unreached?: string[];
-}
+export type Claim = api.ClaimRow;
+export type Lock = api.LockRow;
+export type Lease = api.LeaseRow;
 
 /** How many holders one request may name. */
 const FENCES_MAX = 1000;
@@ -40,11 +16,7 @@ export const LEASES_PATH = `/v1/leases?limit=${PAGE_ROWS}`;
 export const leasePath = (lease: string) => `/v1/leases/${encodeURIComponent(lease)}?limit=${PAGE_ROWS}`;
 export const locksPath = (prefix: Bytes) => `/v1/locks?prefix=${inUrl(prefix)}&limit=${PAGE_ROWS}`;
 
-interface LockPage extends Paged {
-  locks: Lock[];
-  /** For each lock with a very long queue, how many clients are left out at its end. */
-  omitted?: Record<string, number>;
-}
+type LockPage = api.LockPage;
 
 export function loadLocks(path: string, signal: AbortSignal): Promise<LockPage> {
   return get(path.slice(1), signal);
@@ -56,12 +28,12 @@ export async function breakLock({ name, holders }: Lock, reason: string): Promis
   await request("DELETE", `v1/locks/${encodeURIComponent(name)}?break=${encodeURIComponent(reason)}&fence=${fences}`);
 }
 
-export function loadLeases(path: string, signal: AbortSignal): Promise<Paged & { count: Int; leases: Lease[] }> {
+export function loadLeases(path: string, signal: AbortSignal): Promise<api.LeasePage> {
   return get(path.slice(1), signal);
 }
 
-export async function loadLease(path: string, signal: AbortSignal): Promise<Paged & Lease & { keys: Bytes[] }> {
-  const lease = await get<Paged & Lease & { keys: object[] }>(path.slice(1), signal);
+export async function loadLease(path: string, signal: AbortSignal): Promise<Omit<api.ShownLease, "keys"> & { keys: Bytes[] }> {
+  const lease = await get<api.ShownLease>(path.slice(1), signal);
   return { ...lease, keys: lease.keys.map((row) => fromField(row, "key")) };
 }
 

@@ -1,56 +1,17 @@
 // Traces, and the space-time diagrams of their steps. A diagram comes from a node, or from a file that a command wrote.
 
+import type * as api from "./schema";
+
 /** How many steps are drawn at a time. */
 export const WINDOW_STEPS = 200;
 const FILE_BYTES_MAX = 200 * 1024 * 1024;
 const KINDS = ["start", "send", "receive", "lose", "alarm", "sync", "crash", "note"] as const;
 
-export interface Trace {
-  id: string;
-  state: "recording" | "waiting" | "done";
-  began: string;
-  step_count: number;
-  nodes: { node: number; is_cut: boolean }[];
-  unanswered: { node: number; reason: string }[];
-  events: { step: number; time_us: number; message: string }[];
-}
-
-export interface Traces {
-  traces: Trace[];
-  /** The nodes whose traces are missing. */
-  unanswered: { node: number; reason: string }[];
-}
-
-export interface Requests {
-  requests: { step: number; node: number; call: string; took_us?: number }[];
-  next?: string;
-}
-
-export interface Step {
-  number: number;
-  /** Like `peer`, an index into the lines of the diagram. */
-  line: number;
-  kind: (typeof KINDS)[number];
-  label?: string;
-  peer?: number;
-  /** The number of the step that sent the message. */
-  sent?: number;
-  time_us?: number;
-  detail?: string;
-  is_heartbeat?: boolean;
-  /** For each line, the number of its newest step that is this one or happened before it. */
-  clock?: number[];
-}
-
-export interface Diagram {
-  title: string;
-  step_count: number;
-  lines: { name: string; about?: string }[];
-  steps: Step[];
-  broken?: { step: number; claim: string };
-  /** The first later step that did not fit. */
-  more?: number;
-}
+export type Trace = api.TraceRow;
+export type Traces = api.TraceList;
+export type Requests = api.RequestList;
+export type Step = api.Step;
+export type Diagram = api.Excerpt;
 
 export type Relation = "chosen" | "past" | "future" | "concurrent";
 

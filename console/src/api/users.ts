@@ -2,23 +2,13 @@
 
 import { type Bytes, escaped, fromField, inUrl } from "../bytes";
 import { get, needsLogin, request, token } from "./http";
+import type * as api from "./schema";
 
 /** Each list that root reads is a line in the audit log. So these pages load when they open and after a change, and hardly otherwise. */
 export const RARELY_MS = 600_000;
 
-export interface Account {
-  name: string;
-  roles: string[];
-  has_password: boolean;
-  access_keys: string[];
-}
-
-export interface Grant {
-  verb: string;
-  resource: string;
-  /** A final `*` stands for any rest. */
-  name: string;
-}
+export type Account = api.UserRow;
+export type Grant = api.GrantRow;
 
 /** `key` and `range_end` name keys as etcd does. */
 export interface Permission {
@@ -33,29 +23,14 @@ export interface Role {
   grants: Grant[];
 }
 
-export interface Silent {
-  node: number;
-  reason: string;
-}
+export type Silent = api.SilentNode;
 
 export interface Listed {
   count: number;
   next?: string;
 }
 
-export interface AuditPage {
-  entries: {
-    node: number;
-    time_ms: number;
-    event: string;
-    address?: string;
-    what: string;
-    user: string;
-    outcome: string;
-  }[];
-  unanswered: Silent[];
-  next?: string;
-}
+export type AuditPage = api.AuditPage;
 
 export const userPath = (name: string) => `v1/users/${encodeURIComponent(name)}`;
 export const rolePath = (name: string) => `v1/roles/${encodeURIComponent(name)}`;

@@ -3,6 +3,7 @@
 import { type Bytes, fromBuffer, fromField, fromText, inUrl } from "../bytes";
 import { get, open, request } from "./http";
 import { PAGE_ROWS, REQUESTS_MAX } from "./keys";
+import type * as api from "./schema";
 
 export interface Base {
   name: Bytes;
@@ -17,7 +18,7 @@ export async function loadBases(path: string, signal: AbortSignal): Promise<{ ba
   const bases: Base[] = [];
   let next: string | undefined = path;
   for (let asked = 0; next && asked < REQUESTS_MAX && bases.length < PAGE_ROWS; asked++) {
-    const page: { bases: Base[]; next?: string } = await get(next.slice(1), signal);
+    const page: api.BasePage = await get(next.slice(1), signal);
     bases.push(...page.bases.map((row) => ({ name: fromField(row, "name"), newest: row.newest })));
     next = page.next;
   }

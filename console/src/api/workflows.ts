@@ -3,27 +3,12 @@
 import type { Load } from "../poll";
 import { asFailure, Failure, get, type Int, request } from "./http";
 import { account } from "./user";
+import type * as api from "./schema";
 
 export type Mark = "active" | "parked" | "compensated" | "failed" | "aborted" | "succeeded";
 export type Counts = Record<string, number>;
 
-export interface Summary {
-  executionArn: string;
-  stateMachineArn: string;
-  name: string;
-  status: string;
-  startDate: number;
-  stopDate?: number;
-  redriveCount: number;
-  stuck?: { reason: string };
-  compensation?: {
-    status: string;
-    reason?: string;
-    done?: number;
-    total?: number;
-    failing?: { error: string; attempts: number };
-  };
-}
+export type Summary = api.ExecutionSummary;
 
 export interface Outcome {
   input?: string;
@@ -32,12 +17,7 @@ export interface Outcome {
   cause?: string;
 }
 
-export interface Execution extends Summary, Outcome {
-  activeStates?: string[];
-  testCase?: string;
-  redriveStatus: string;
-  mapRunArn?: string;
-}
+export type Execution = api.Execution;
 
 export interface Machine {
   stateMachineArn: string;
@@ -46,75 +26,18 @@ export interface Machine {
   definition?: string;
 }
 
-export interface Schedule {
-  name: string;
-  cron?: string;
-  everySeconds?: number;
-  nextDate?: number;
-}
-
-export interface Box {
-  type: string;
-  state?: string;
-  notes?: string;
-  activityArn?: string;
-  calls?: string;
-  x: number;
-  y: number;
-  width: number;
-  height: number;
-  mark?: Mark;
-  counts?: Counts;
-  iterationCount?: number;
-  iterations?: { iteration: string; mark: Mark }[];
-}
-
-export interface Graph {
-  width: number;
-  height: number;
-  boxes: Box[];
-  edges: { isError: boolean; path: string; label?: { text: string; x: number; y: number }; taken: number }[];
-  truncatedAt?: number;
-}
-
-export interface Visit extends Outcome {
-  eventId: number;
-  purpose: string;
-  map?: string;
-  iteration?: string;
-  mark: Mark;
-  startDate: number;
-  stopDate?: number;
-  attempts: number;
-  parameters?: string;
-  submitted?: string;
-  mapRunArn?: string;
-}
-
-export interface Activity {
-  activityArn: string;
-  name: string;
-  queue: { queued: number; pollers: number; lastPollDate?: number; lastWorker?: string };
-}
+export type Schedule = api.WorkflowSchedule;
+export type Box = api.GraphBox;
+export type Graph = api.Graph;
+export type Visit = api.Visit;
+export type Activity = api.ListedActivity;
 
 /** The nodes whose workers are missing from a queue. */
 export interface Surveyed {
   unanswered: { node: number; reason: string }[];
 }
 
-export interface Branch {
-  id: string;
-  state: string;
-  reason: string;
-  since: number;
-  execution?: string;
-  database?: string;
-  keyspace?: string;
-  gid?: string;
-  host?: string;
-  xid?: Int;
-  operations: string[];
-}
+export type Branch = api.BranchInDoubt;
 
 export type Paged<Name extends string, T> = Record<Name, T[]> & { next?: string };
 

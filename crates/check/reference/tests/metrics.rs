@@ -62,6 +62,8 @@ struct Scan {
     calls: Vec<(String, Site)>,
     /// The labels that the last variable named `labels` has got.
     variable: Vec<String>,
+    /// The text of the last variable named `help`.
+    help: Option<String>,
     /// The constants that are texts, since a help may be one.
     texts: BTreeMap<String, String>,
 }
@@ -88,10 +90,12 @@ impl Visit<'_> for Scan {
     }
 
     fn visit_local(&mut self, local: &syn::Local) {
-        if let (syn::Pat::Ident(variable), Some(value)) = (&local.pat, &local.init)
-            && variable.ident == "labels"
-        {
-            self.variable = LabelNames::of(&value.expr, &[]);
+        if let (syn::Pat::Ident(variable), Some(value)) = (&local.pat, &local.init) {
+            if variable.ident == "labels" {
+                self.variable = LabelNames::of(&value.expr, &[]);
+            } else if variable.ident == "help" {
+                self.help = text_of(&value.expr);
+            }
         }
         visit::visit_local(self, local);
     }
@@ -109,8 +113,9 @@ impl Visit<'_> for Scan {
             ("counter" | "gauge" | "histogram", [name, help, _]) => {
                 let name =
                     text_of(name).unwrap_or_else(|| panic!("{} names a metric by a variable", self.here.function));
-                let help =
-                    text_of(help).or_else(|| name_of(help)).unwrap_or_else(|| panic!("{name} has no plain help"));
+                let help = text_of(help)
+                    .or_else(|| name_of(help).and_then(|it| if it == "help" { self.help.clone() } else { Some(it) }))
+                    .unwrap_or_else(|| panic!("{name} has no plain help"));
                 self.metrics.push((name, self.here.clone(), Metric { kind: method, help, labels: Vec::new() }));
             }
             _ => self.calls.push((method, self.here.clone())),

@@ -217,7 +217,7 @@ impl Metrics {
     fn put_calls(&self, page: &mut Page) {
         for (kind, time) in [("read", &self.read_time), ("write", &self.write_time)] {
             page.labelled(&[("kind", kind)], |page| {
-                let help = "How long reads and writes of keys took in this node, refused ones included.";
+                let help = "How long a `read` or a `write` of keys took in this node, refused ones included. Each transaction is a write.";
                 page.histogram("quorate_gateway_request_duration_seconds", help, time.distribution());
             });
         }

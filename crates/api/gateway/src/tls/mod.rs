@@ -182,7 +182,7 @@ impl ClientTls {
 
         let mut put_expiry = |certificate, days: f64| {
             page.labelled(&[("certificate", certificate)], |page| {
-                let help = "Days until a certificate of the port for clients expires.";
+                let help = "Days left for the `server` certificate, and for the `ca` that expires first.";
                 page.gauge("quorate_tls_certificate_expiry_days", help, (days * 1e3).round() / 1e3);
             });
         };

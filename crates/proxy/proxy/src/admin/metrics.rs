@@ -47,7 +47,7 @@ fn put_certificate(certificate: &LiveCertificate, page: &mut Page) {
     let expiry = certificate.identity().map_or(0, |identity| identity.certificate().not_after);
     let help = "When the automatic certificate expires, in seconds since 1970; 0 without one.";
     page.gauge("quorate_proxy_certificate_expiry_seconds", help, expiry);
-    let help = "Whether the last attempt to get it has failed, or its record cannot be read.";
+    let help = "1 while the last attempt of any proxy to get it has failed, or this proxy cannot read its record.";
     page.gauge("quorate_proxy_certificate_failing", help, certificate.problem().is_some());
     let help = "Certificates that this process has received from a CA.";
     page.counter("quorate_proxy_certificates_received_total", help, &certificate.received);
@@ -67,7 +67,7 @@ fn put_process(proxy: &Proxy, page: &mut Page) {
     page.counter("quorate_proxy_accept_errors_total", help, &counters.accept_errors);
     let help = "Lines that the access log lost.";
     page.counter("quorate_proxy_log_lines_dropped_total", help, &counters.log_lines_dropped);
-    let help = "Responses that were not compressed for lack of memory.";
+    let help = "Responses that passed uncompressed, because the encoders had used up their memory.";
     page.counter("quorate_proxy_compressions_skipped_total", help, &counters.compressions_skipped);
     let help = "Configurations that were put into force.";
     page.counter("quorate_proxy_configurations_total", help, &counters.configurations);
@@ -92,7 +92,9 @@ fn put_served(served: &Served, page: &mut Page) {
     let report = served.backend.report();
     put_service(&report, page);
     for (code, count) in served.responses.counts().filter(|_| served.service.protocol.is_http()) {
-        let help = "Responses to clients, from a target or from the proxy itself.";
+        let help = "Responses to HTTP clients by status, from a target or from the proxy; statuses from 600 on are `other`. A request counts \
+                once, for the service that its route leads to, or for the first one if a rule ends it. A gRPC error of the proxy counts \
+                with the status that it stands for.";
         page.labelled(&[("code", &code)], |page| page.counter("quorate_proxy_responses_total", help, count));
     }
     if served.service.election.is_some() {
@@ -115,7 +117,7 @@ fn put_service(report: &ServiceReport, page: &mut Page) {
         ("timed-out", report.refused_timed_out),
         ("no-target", report.refused_no_target),
     ] {
-        let help = "Requests that reached no target.";
+        let help = "Requests that reached no target: `full`, `timed-out` or `no-target`.";
         page.labelled(&[("reason", reason)], |page| page.counter("quorate_proxy_refused_total", help, count));
     }
     for (group, counts) in &report.groups {
@@ -149,7 +151,8 @@ fn put_address(address: &TargetReport, page: &mut Page) {
 
 fn put_denials(denials: &Denials, page: &mut Page) {
     for &guard in Guard::ALL {
-        let (help, count) = ("Requests, connections and flows that a guard refused.", denials.of(guard));
+        let help = "Requests, connections and flows that a guard refused. `rule` is its name.";
+        let count = denials.of(guard);
         page.labelled(&[("rule", guard.as_str())], |page| page.counter("quorate_proxy_denied_total", help, count));
     }
 }

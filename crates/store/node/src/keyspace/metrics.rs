@@ -136,7 +136,7 @@ fn put_copies(copies: u32, wanted: u32, page: &mut Page) {
         "Nodes that have it and that gossip does not call dead or left, whatever its kind.",
         copies,
     );
-    let help = "How many copies a keyspace lacks, whatever its kind.";
+    let help = "Copies that it lacks: of its nodes, of its wanted length, or of those that it had before a restore.";
     page.gauge("quorate_keyspace_copies_missing", help, wanted.saturating_sub(copies));
 }
 
@@ -146,7 +146,7 @@ fn put_chain(members: u32, wanted_len: u32, least_copies: u32, page: &mut Page) 
         "How many members a chain has that gossip does not call dead or left.",
         members,
     );
-    let help = "How many members a chain lacks for its wanted length.";
+    let help = "Members that the chain lacks for its wanted length; a distant follower counts as one.";
     page.gauge("quorate_chain_members_missing", help, wanted_len.saturating_sub(members));
     let help = "How many members a chain keeps at least. Writes wait rather than go below it.";
     page.gauge("quorate_chain_least_copies", help, least_copies);

@@ -88,7 +88,7 @@ impl Cluster {
         if self.awaits_founders {
             Some(NotServing::Unagreed(self.founders.clone()))
         } else if self.state.revision == 0 && self.has_lost_vote {
-            Some(Hindrance::LostVote)
+            Some(NotServing::LostVote)
         } else if self.state.revision == 0 {
             Some(NotServing::Unfounded(self.founders.clone()))
         } else if self.state.was_removed(me) {
@@ -125,9 +125,9 @@ mod tests {
             founders: nodes.clone(),
             awaits_founders: false,
         };
-        assert_eq!(cluster.hindrance(NodeId(2)), Some(Hindrance::LostVote));
+        assert_eq!(cluster.hindrance(NodeId(2)), Some(NotServing::LostVote));
         cluster.has_lost_vote = false;
-        assert_eq!(cluster.hindrance(NodeId(2)), Some(Hindrance::Unfounded(nodes)));
+        assert_eq!(cluster.hindrance(NodeId(2)), Some(NotServing::Unfounded(nodes)));
     }
 
     #[test]

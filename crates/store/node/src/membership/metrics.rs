@@ -11,7 +11,7 @@ impl Membership {
         let known_nodes = self.known_nodes();
         for standing in Standing::ALL {
             page.labelled(&[("standing", standing.name())], |page| {
-                let help = "Nodes by how they stand, as far as this node knows.";
+                let help = "Nodes that are alive, suspected, dead and so on, as far as this node knows.";
                 page.gauge("quorate_gossip_members", help, known_nodes.count(standing));
             });
         }
