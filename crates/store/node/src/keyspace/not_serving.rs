@@ -125,9 +125,9 @@ mod tests {
             founders: nodes.clone(),
             awaits_founders: false,
         };
-        assert_eq!(cluster.hindrance(NodeId(2)), Some(NotServing::LostVote));
+        assert_eq!(cluster.why_not_serving(NodeId(2)), Some(NotServing::LostVote));
         cluster.has_lost_vote = false;
-        assert_eq!(cluster.hindrance(NodeId(2)), Some(NotServing::Unfounded(nodes)));
+        assert_eq!(cluster.why_not_serving(NodeId(2)), Some(NotServing::Unfounded(nodes)));
     }
 
     #[test]

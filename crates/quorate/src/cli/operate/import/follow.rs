@@ -17,7 +17,8 @@ use crate::cli::operate::snapshot::{download_counter, versions_counter};
 /// Follows until a cutover succeeds.
 pub async fn run(cluster: NewCluster, source: Source, output: Output) -> anyhow::Result<Restored> {
     let mut cutover = signal(SignalKind::user_defined1())?;
-    let import = Import::load(cluster, source, &output).await?;
+    let printer = Printer(output);
+    let import = Import::load(cluster, source, &printer).await?;
     let _ = timeout(Duration::from_millis(1), cutover.recv()).await; // a signal from before the copy was loaded does not count
     if std::io::stdin().is_terminal() {
         std::thread::spawn(|| {
@@ -28,7 +29,10 @@ pub async fn run(cluster: NewCluster, source: Source, output: Output) -> anyhow:
     import.follow(cutover).await
 }
 
-impl Observer for Output {
+/// Prints what the import reports.
+struct Printer(Output);
+
+impl Observer for Printer {
     fn download(&self) -> Box<dyn Fn(u64, u64)> {
         Box::new(download_counter())
     }
@@ -39,7 +43,7 @@ impl Observer for Output {
 
     fn on_event(&self, revision: Revision, event: Event) {
         let (name, text) = describe(event);
-        match self {
+        match self.0 {
             Output::Text => mention!("revision {}: {text}", revision.0),
             Output::Json => mention!("{}", json!({ "event": name, "revision": revision.0, "message": text })),
         }
