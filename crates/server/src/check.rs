@@ -11,6 +11,7 @@ use std::path::Path;
 use anyhow::Context;
 use quorate_frontend::auth::Auth;
 use quorate_gateway::Certificates;
+use quorate_model::level::LEVEL_OF_PREVIOUS_RELEASE;
 use quorate_node::config::{Config, GossipKey};
 use quorate_node::folder;
 use quorate_tls::host_of;
@@ -71,6 +72,12 @@ impl Report {
             report.add_client_tls(config).context("TLS for clients cannot start")?;
         }
         report.warn_of_readable_secrets(config, path);
+        if let Some(level @ ..LEVEL_OF_PREVIOUS_RELEASE) = config.feature_level_max {
+            report.warnings.push(format!(
+                "`feature_level_max = {level}` keeps the way back to a release that cannot be in this cluster, and below 2, nodes of 0.2.0 \
+                 cannot forward requests to this one: write {LEVEL_OF_PREVIOUS_RELEASE} on all nodes, or take it out"
+            ));
+        }
         for url in &config.listen_metrics {
             report.add("metrics", url.clone());
         }

@@ -146,11 +146,13 @@ impl Refused {
         Self(Code::Unavailable, why.into())
     }
 
-    /// The members of the object `details`, with `error` and `code` added or replaced.
-    pub fn json_with(&self, mut details: Value) -> Value {
-        details["error"] = self.1.as_str().into();
-        details["code"] = self.0.name().into();
-        details
+    /// `error` and `code`, and then the members of the object `details`.
+    pub fn json_with(&self, details: Value) -> Value {
+        let mut members = json!({"error": self.1, "code": self.0.name()});
+        if let (Value::Object(members), Value::Object(details)) = (&mut members, details) {
+            members.extend(details);
+        }
+        members
     }
 
     pub fn response(self) -> Response<Body> {

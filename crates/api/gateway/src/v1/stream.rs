@@ -25,7 +25,6 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{self, BoxStream, SelectAll};
 use futures_util::{FutureExt as _, StreamExt as _};
-use http_body_util::BodyExt as _;
 use percent_encoding::percent_encode;
 use quorate_frontend::{Error, offload_message};
 use serde_json::{Value, json};

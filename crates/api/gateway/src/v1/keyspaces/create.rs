@@ -1,29 +1,22 @@
 //! The request for a new keyspace: its checks, and the wait until the keyspace can be used.
 
 use super::{POLL_INTERVAL, SHARDS, check_not_internal, ready_timeout, shard_count};
-use crate::refusal::{Code, Refused, sentence};
+use crate::refusal::Refused;
 use crate::service::Services;
-use crate::v1::admin::{Decided, execute};
-use crate::v1::admin::{submit, unless_refused};
-use crate::v1::content::{Empty, Reply, Served};
-use crate::v1::parameter::{KEYSPACE_NAME, in_path};
-use crate::v1::permission::Needs;
-use crate::v1::route::Rate;
-use crate::v1::route::routes;
+use crate::v1::admin::unless_refused;
+use crate::v1::content::{Reply, Served};
 use bytes::Bytes;
-use quorate_control::auth::Resource;
-use quorate_control::swami::{self, Answer, Command, DEFAULT, NewKeyspace, Replication, ReshardStep};
+use quorate_control::swami::{Answer, NewKeyspace, Replication};
 use quorate_frontend::auth::Action;
-use quorate_frontend::{Call, Error, Frontend, Maintenance, RangeRequest, Request};
+use quorate_frontend::{Call, Frontend, RangeRequest};
 use quorate_kv::{Range, Span};
 use quorate_model::NodeId;
-use quorate_node::keyspace::{Keyspace, Refusal, RegisterRequest};
+use quorate_node::keyspace::{Refusal, RegisterRequest};
 use quorate_node::mounts::{LocalBackend, Mount};
 use quorate_protocols::abd::Quorums;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU32;
-use std::time::Duration;
 
 /// A request for a new keyspace.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]

@@ -7,28 +7,22 @@ use create::{CreatedKeyspace, create};
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use bytes::Bytes;
-use quorate_control::swami::{self, Answer, Command, DEFAULT, NewKeyspace, Replication, ReshardStep};
-use quorate_kv::{Range, Span};
+use quorate_control::swami::{self, Answer, Command, DEFAULT, Replication, ReshardStep};
 use quorate_model::NodeId;
-use quorate_protocols::abd::Quorums;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::admin::submit;
 use super::admin::{Decided, execute};
-use super::admin::{submit, unless_refused};
 use super::content::{Empty, Reply, Served};
 use super::parameter::{KEYSPACE_NAME, in_path};
 use super::permission::Needs;
 use super::route::Rate;
 use super::route::routes;
 use crate::refusal::{Code, Refused, sentence};
-use crate::service::Services;
 use quorate_control::auth::Resource;
-use quorate_frontend::auth::Action;
-use quorate_frontend::{Call, Error, Frontend, Maintenance, RangeRequest, Request};
-use quorate_node::keyspace::{Keyspace, Refusal, RegisterRequest};
-use quorate_node::mounts::{LocalBackend, Mount};
+use quorate_frontend::{Call, Error, Frontend, Maintenance, Request};
+use quorate_node::keyspace::Keyspace;
 
 /// The path of the list.
 pub const PATH: &str = "/v1/keyspaces";
