@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_model::codec::put_frame;
-use quorate_model::{DecodeError, NodeId, Pid, Reader, Wire};
+use quorate_model::level::LEVEL_OF_PREVIOUS_RELEASE;
+use quorate_model::{DecodeError, LEVEL_MAX, NodeId, Pid, Reader, Wire};
 use quorate_runtime::net::{
     Hello, Inbound, Lane, Levels, Net, NetConfig, Release, Supported, decode_message, take_frame,
 };
@@ -207,7 +208,7 @@ fn hello_of(node: u32) -> Hello {
         to: NodeId(1),
         lane,
         shard: 0,
-        levels: Supported::default(),
+        levels: Supported { built: LEVEL_MAX, agreed: LEVEL_MAX },
         founding: None,
         address: String::new(),
     }
@@ -265,23 +266,20 @@ fn a_node_without_the_clusters_feature_level_is_refused() {
         let two = SocketAddr::from(([127, 0, 0, 1], 1)); // no process listens there
         let config = NetConfig { levels: Arc::clone(&levels), ..config(1, &[address, two]) };
         let _one = Links::start(config, listener, Arc::new(Notify::new()));
-        // The hello of a release without feature levels ends after the shard.
-        let mut old = Vec::new();
-        hello_of(2).encode(&mut old);
-        old.truncate(old.len() - 2);
-        let old = Hello::read(old.into()).expect("it is understood");
-        assert_eq!(old, hello_of(2));
+        let of_level = |level| Hello { levels: Supported { built: level, agreed: level }, ..hello_of(2) };
+        let too_old = of_level(LEVEL_OF_PREVIOUS_RELEASE - 1);
+        assert!(refusal(address, &too_old).await.contains("start a newer release there"));
+        let old = of_level(LEVEL_OF_PREVIOUS_RELEASE);
         let (_, kind, _) = shake_hands(address, &old).await;
         assert_eq!(
             (kind, levels.common([NodeId(2)])),
-            (2, 0),
+            (2, LEVEL_OF_PREVIOUS_RELEASE),
             "it is accepted, and keeps the cluster from a higher level"
         );
-        levels.set_cluster(1);
+        levels.set_cluster(LEVEL_MAX);
         assert!(refusal(address, &old).await.contains("start a newer release there"));
-        let new = Hello { levels: Supported { built: 1, agreed: 1 }, ..old };
-        let (_, kind, _) = shake_hands(address, &new).await;
-        assert_eq!((kind, levels.common([NodeId(2)])), (2, 1));
+        let (_, kind, _) = shake_hands(address, &of_level(LEVEL_MAX)).await;
+        assert_eq!((kind, levels.common([NodeId(2)])), (2, LEVEL_MAX));
     });
 }
 
