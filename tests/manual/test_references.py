@@ -43,7 +43,7 @@ def test_the_reference_has_every_setting(binary):
     page = (DOCS / "reference/settings.md").read_text()
     names = re.findall(r"^  (\w+) = ", run(binary, "serve", "--help"), re.MULTILINE)
     assert names
-    assert [name for name in names if f"`{name}`" not in page] == []
+    assert [name for name in names if not re.search(rf"[`.]{name}`", page)] == []
 
 
 def test_the_program_has_every_message_of_the_troubleshooting_page(binary):
