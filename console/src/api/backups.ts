@@ -1,7 +1,6 @@
 // Scheduled backups, and the files that a node makes on request.
 
-import { Failure, get, type Int, open } from "./http";
-import type { Listed, Silent } from "./users";
+import { Failure, get, open } from "./http";
 import type * as api from "./schema";
 
 export type Backup = api.Backup;

@@ -1,9 +1,9 @@
 // Nodes, chains and keyspaces.
 
 import { type Polled, usePoll } from "../poll";
-import { get, type Int, request } from "./http";
-import type { User } from "./user";
+import { get, request } from "./http";
 import type * as api from "./schema";
+import type { User } from "./user";
 
 export type Node = api.NodeRow;
 export type NodeStatus = api.NodeStatus;

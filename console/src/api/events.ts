@@ -1,6 +1,6 @@
 // The events of the cluster. After the first answer, a page asks only for those that are later than its cursor.
 
-import { get, type Int } from "./http";
+import { get } from "./http";
 import type * as api from "./schema";
 
 export type ClusterEvent = api.Event;

@@ -1,6 +1,5 @@
 // The figures of the nodes in the last minutes. After the first answer, a page asks only for the samples that are later than its cursor.
 
-import type { SilentNode } from "./cluster";
 import { get } from "./http";
 import type * as api from "./schema";
 

@@ -1,7 +1,7 @@
 // The fleet of JLB. For each answer, the node asks all machines.
 
 import { fromText } from "../bytes";
-import { get, type Int, request } from "./http";
+import { get, request } from "./http";
 import type * as api from "./schema";
 
 /** The permissions on this key decide who sees the fleet, and who changes it. */
@@ -9,7 +9,8 @@ export const FLEET_KEY = fromText("quorate/jlb/fleet");
 
 export type Traffic = api.JlbTraffic;
 export type Report = api.JlbReport;
-export type Machine = api.JlbMachine;
+/** A host that is drained and away has only these members. */
+export type Machine = Pick<api.JlbMachine, "address" | "roles" | "services" | "draining" | "state" | "report">;
 export type Service = api.JlbService;
 export type Fleet = api.FleetStatus;
 

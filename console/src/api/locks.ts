@@ -1,7 +1,7 @@
 // Locks, and the leases that they and other keys end with.
 
 import { type Bytes, fromField, inUrl } from "../bytes";
-import { get, type Int, request } from "./http";
+import { get, request } from "./http";
 import { PAGE_ROWS } from "./keys";
 import type * as api from "./schema";
 
@@ -32,7 +32,10 @@ export function loadLeases(path: string, signal: AbortSignal): Promise<api.Lease
   return get(path.slice(1), signal);
 }
 
-export async function loadLease(path: string, signal: AbortSignal): Promise<Omit<api.ShownLease, "keys"> & { keys: Bytes[] }> {
+export async function loadLease(
+  path: string,
+  signal: AbortSignal,
+): Promise<Omit<api.ShownLease, "keys"> & { keys: Bytes[] }> {
   const lease = await get<api.ShownLease>(path.slice(1), signal);
   return { ...lease, keys: lease.keys.map((row) => fromField(row, "key")) };
 }

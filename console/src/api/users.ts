@@ -8,7 +8,8 @@ import type * as api from "./schema";
 export const RARELY_MS = 600_000;
 
 export type Account = api.UserRow;
-export type Grant = api.GrantRow;
+/** As a form or a node gives it. */
+export type Grant = Record<keyof api.GrantRow, string>;
 
 /** `key` and `range_end` name keys as etcd does. */
 export interface Permission {

@@ -1,9 +1,9 @@
 // State machines, executions, activities, and commits in doubt. Members have the names of the Step Functions API, and dates are seconds.
 
 import type { Load } from "../poll";
-import { asFailure, Failure, get, type Int, request } from "./http";
-import { account } from "./user";
+import { asFailure, Failure, get, request } from "./http";
 import type * as api from "./schema";
+import { account } from "./user";
 
 export type Mark = "active" | "parked" | "compensated" | "failed" | "aborted" | "succeeded";
 export type Counts = Record<string, number>;
@@ -28,7 +28,8 @@ export interface Machine {
 
 export type Schedule = api.WorkflowSchedule;
 export type Box = api.GraphBox;
-export type Graph = api.Graph;
+/** In the format `json`. */
+export type Graph = api.Graph & Required<Pick<api.Graph, "width" | "height" | "boxes" | "edges">>;
 export type Visit = api.Visit;
 export type Activity = api.ListedActivity;
 

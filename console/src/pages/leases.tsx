@@ -50,7 +50,7 @@ export function LeasesPage({ user }: { user: User }) {
                             <a href={link("leases", { lease })}>{lease}</a>
                           </th>
                           <td class="number">{term(term_ms)}</td>
-                          <td class="number">{term(left_ms)}</td>
+                          <td class="number">{left_ms === undefined ? "unknown" : term(left_ms)}</td>
                         </tr>
                       ))}
                     </Table>
@@ -101,7 +101,7 @@ function LeaseView({ lease }: { lease: string }) {
       <Loaded from={polled}>
         {({ term_ms, left_ms, keys, unreached, next }) => (
           <>
-            <Facts of={{ Term: term(term_ms), "Time left": term(left_ms) }} />
+            <Facts of={{ Term: term(term_ms), "Time left": left_ms === undefined ? "unknown" : term(left_ms) }} />
             <Unreached keyspaces={unreached} what="keys" />
             <ul class="entries">
               {keys.map(escaped).map((key) => (

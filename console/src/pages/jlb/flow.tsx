@@ -25,7 +25,7 @@ export function Flow() {
   return (
     <Card title="The way of a flow" tools={<TextFilter name="client" label="Client" hint={EXAMPLE} />}>
       {isClient ? (
-        <Loaded from={polled}>{(way) => <Ways client={client} {...way} />}</Loaded>
+        <Loaded from={polled}>{(way) => <Ways {...way} client={client} />}</Loaded>
       ) : (
         <p class="loading">
           Type a client's address and port to see where its flow is, and which tracker decided that.

@@ -131,7 +131,8 @@ function Row({ share, step, isPresent }: { share: number; step?: Step; isPresent
 
 function stateOf({ status, compensation }: Execution, steps: Step[]): string {
   if (status === "SUCCEEDED") return "done";
-  const undoing = { PARKED: "parked", RUNNING: "going back", COMPLETED: "went back" }[compensation?.status ?? ""];
+  const names: Record<string, string> = { PARKED: "parked", RUNNING: "going back", COMPLETED: "went back" };
+  const undoing = names[compensation?.status ?? ""];
   return undoing ?? (status !== "RUNNING" ? "stopped" : steps.length > 0 ? "running" : "starting");
 }
 

@@ -129,7 +129,7 @@ function Ways({ user, service, live }: View) {
     return (
       <li key={from.name}>
         <div class="port">
-          {listen.map((address) => (
+          {[listen].flat().map((address) => (
             <b key={address} class="mono">
               {address}
             </b>
@@ -177,7 +177,8 @@ function conditions({ host = "", methods = [], path = "", pattern, headers = {} 
   const named = Object.entries(headers).map(([name, value]) => `${name}: ${value}`);
   const places = [host].flat().map((name) => name + path);
   return (
-    [methods.join(" or "), places.join(" or "), pattern && `~ ${pattern}`, ...named].filter(Boolean).join(", ") ||
-    "everything"
+    [[methods].flat().join(" or "), places.join(" or "), pattern && `~ ${pattern}`, ...named]
+      .filter(Boolean)
+      .join(", ") || "everything"
   );
 }

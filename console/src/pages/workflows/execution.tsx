@@ -53,7 +53,7 @@ function Found({
   const { executionArn: name, compensation, mapRunArn, redriveCount } = execution;
   const status = statusOf(execution);
   // Another pause loads everything again at once, so the end of the execution and of each redrive is seen.
-  const pauseMs = execution.stopDate ? ENDED_PAUSE_MS + redriveCount : 1000;
+  const pauseMs = execution.stopDate ? ENDED_PAUSE_MS + (redriveCount ?? 0) : 1000;
   const drawing = path(["executions", name, "graph"], { map, iteration });
   const polled = usePoll(
     drawing,

@@ -27,7 +27,8 @@ export const took = ({ startDate, stopDate }: { startDate: number; stopDate?: nu
   duration((stopDate ? stopDate * 1000 : Date.now()) - startDate * 1000);
 
 export function statusOf({ status, compensation }: Summary): string {
-  const undoing = { PARKED: "parked", RUNNING: "compensating" }[compensation?.status ?? ""];
+  const names: Record<string, string> = { PARKED: "parked", RUNNING: "compensating" };
+  const undoing = names[compensation?.status ?? ""];
   return undoing ?? status.toLowerCase();
 }
 
