@@ -5,10 +5,9 @@ import re
 import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
-from rig import ROOT, Cluster, Network, Process, run, until
+from rig import Cluster, Network, Process, run, until
 
 
 def events(node, *flags):

@@ -11,7 +11,7 @@ from datetime import datetime
 from typing import Any
 
 import pytest
-from rig import HOST, Cluster, free_port
+from rig import HOST, free_port
 
 from .harness import Origin, Response, fetch, until
 from .layer4 import TcpServer

@@ -8,7 +8,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from rig import Cluster, b64, until
+from rig import b64, until
 
 
 class Dying(http.server.BaseHTTPRequestHandler):
