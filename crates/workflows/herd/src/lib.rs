@@ -52,8 +52,8 @@
 //! driver exchange tokens
 //! runner
 //! calls
-//! activities backfill children
-//! expiry monitor (operations queues) step
+//! activities backfill children expiry
+//! monitor (operations queues) step
 //! count records search
 //! parts placement pollers stream timekeeper
 //! board

@@ -10,8 +10,7 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
-use quorate_model::Feature;
-use quorate_model::{Context, Event, Instant, NodeId, Pid, Process, Service};
+use quorate_model::{Context, Event, Feature, Instant, NodeId, Pid, Process, Service};
 
 use super::decide::{Decision, Observed, decide, decide_keeping};
 use super::monitor::{ChainMonitor, PendingChange, Repeated};
