@@ -16,45 +16,50 @@ fn meant<'d>(document: &'d Value, value: &'d Value) -> &'d Value {
 }
 
 /// Checks a value against a schema, with only the keywords that `openapi.json` uses. A field without a schema fails the check.
-fn fits(document: &Value, schema: &Value, value: &Value, at: &str) {
+fn fits(document: &Value, schema: &Value, value: &Value, at: &str) -> Result<(), String> {
     let schema = meant(document, schema);
-    if let Some(values) = schema.get("enum") {
-        assert!(values.as_array().expect("a list").contains(value), "{at}: {value} is not one of {values}");
-        return;
+    let demand = |holds: bool, what: &str| if holds { Ok(()) } else { Err(format!("{at}: {value} {what}")) };
+    demand(schema.is_object() || *schema == true, "is not described")?;
+    demand(schema.get("const").is_none_or(|only| only == value), "is not the constant")?;
+    demand(schema["enum"].as_array().is_none_or(|words| words.contains(value)), "is not one of the words")?;
+    if let Some(forms) = schema["anyOf"].as_array().or(schema["oneOf"].as_array()) {
+        let misfits = Vec::from_iter(forms.iter().filter_map(|form| fits(document, form, value, at).err()));
+        demand(misfits.len() < forms.len(), &format!("has none of the forms: {misfits:?}"))?;
     }
     let kinds = match &schema["type"] {
+        Value::Null => return Ok(()),
         Value::Array(kinds) => kinds.clone(),
         kind => vec![kind.clone()],
     };
-    let kind = match value {
-        Value::Null => "null",
-        Value::Bool(_) => "boolean",
-        Value::Number(number) if number.is_i64() => "integer",
-        Value::Number(_) => "number",
-        Value::String(_) => "string",
-        Value::Array(_) => "array",
-        Value::Object(_) => "object",
+    let its_kinds: &[&str] = match value {
+        Value::Null => &["null"],
+        Value::Bool(_) => &["boolean"],
+        Value::Number(number) if number.is_f64() => &["number"],
+        Value::Number(_) => &["integer", "number"],
+        Value::String(_) => &["string"],
+        Value::Array(_) => &["array"],
+        Value::Object(_) => &["object"],
     };
-    assert!(kinds.iter().any(|its| its == kind), "{at}: {value} is not {kinds:?}");
-    if let Value::Array(items) = value {
-        items.iter().for_each(|item| fits(document, &schema["items"], item, &format!("{at}[]")));
+    demand(kinds.iter().any(|kind| its_kinds.iter().any(|its| kind == its)), &format!("is not {kinds:?}"))?;
+    for (place, item) in value.as_array().into_iter().flatten().enumerate() {
+        fits(document, schema["prefixItems"].get(place).unwrap_or(&schema["items"]), item, &format!("{at}[]"))?;
     }
-    if let (Value::Object(fields), Some(known)) = (value, schema.get("properties")) {
+    let (known, others) = (&schema["properties"], &schema["additionalProperties"]);
+    if let Some(fields) = value.as_object().filter(|_| !known.is_null() || !others.is_null()) {
         for (name, field) in fields {
-            let known = known.get(name).unwrap_or_else(|| panic!("{at}.{name} is not described"));
-            fits(document, known, field, &format!("{at}.{name}"));
+            fits(document, known.get(name).unwrap_or(others), field, &format!("{at}.{name}"))?;
         }
         for name in schema["required"].as_array().into_iter().flatten() {
-            assert!(fields.contains_key(name.as_str().expect("a name")), "{at} has no {name}");
+            demand(fields.contains_key(name.as_str().expect("a name")), &format!("has no {name}"))?;
         }
     }
+    Ok(())
 }
 
 /// The path and the parameters that the description gives as examples.
-fn example_path(document: &Value, path: &str, requests: &Value, operation: &Value) -> String {
+fn example_path(path: &str, operation: &Value) -> String {
     let (mut path, mut query) = (path.to_owned(), Vec::new());
-    let lists = [requests, operation].map(|of| of["parameters"].as_array().into_iter().flatten());
-    for parameter in lists.into_iter().flatten().map(|parameter| meant(document, parameter)) {
+    for parameter in operation["parameters"].as_array().into_iter().flatten() {
         let example = match &parameter["example"] {
             Value::Null => continue,
             Value::String(text) => text.clone(),
@@ -137,7 +142,7 @@ async fn each_openapi_example_is_answered_as_described() {
     let whole = |_: &str| false;
     let (_, _, document) = ask(address, "GET /v1/openapi.json", "*/*", "", whole);
     let mut document: Value = serde_json::from_str(&document).expect("JSON");
-    document["paths"]["/v1/map-runs/{map_run}"]["parameters"][0]["example"] = start_map_run(address).into();
+    document["paths"]["/v1/map-runs/{map_run}"]["get"]["parameters"][0]["example"] = start_map_run(address).into();
     let paths = document["paths"].as_object().expect("paths");
     for request in ["POST /v3/auth/role/add", "POST /v3/auth/user/add"] {
         let add = || (ask(address, request, "*/*", r#"{"name": "shop"}"#, whole).0 == 200).then_some(());
@@ -156,12 +161,12 @@ async fn each_openapi_example_is_answered_as_described() {
             if operation["parameters"].as_array().into_iter().flatten().any(is_told) {
                 continue;
             }
-            let request = format!("{} {}", method.to_uppercase(), example_path(&document, path, requests, operation));
+            let request = format!("{} {}", method.to_uppercase(), example_path(path, operation));
             let body = match operation["requestBody"]["content"].as_object().and_then(|kinds| kinds.values().next()) {
                 None => String::new(),
                 Some(kind) => {
                     if let Some(schema) = kind.get("schema") {
-                        fits(&document, schema, &kind["example"], &request);
+                        fits(&document, schema, &kind["example"], &request).expect("the example fits");
                     }
                     kind["example"].as_str().map_or_else(|| kind["example"].to_string(), str::to_owned)
                 }
@@ -178,9 +183,9 @@ async fn each_openapi_example_is_answered_as_described() {
                 assert_eq!((status, &its_kind), (200, kind), "{request}: {said}");
                 if kind == "application/json" {
                     let said: Value = serde_json::from_str(&said).expect("JSON");
-                    fits(&document, &described["schema"], &said, &request);
+                    fits(&document, &described["schema"], &said, &request).expect("the answer fits");
                     if !example.is_null() {
-                        fits(&document, &described["schema"], example, "the example of");
+                        fits(&document, &described["schema"], example, &request).expect("the example fits");
                         assert_eq!(shape(&said), shape(example), "{request}");
                     }
                 } else {

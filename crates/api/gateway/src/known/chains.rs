@@ -165,6 +165,8 @@ pub struct OwnRow {
     #[serde(default)]
     pub sync_ms: u64,
     /// What keeps it from its place, if anything does.
+    // With `null` first, the schema keeps it also where a row that may be missing is flattened into another.
+    #[schemars(extend("type" = ["null", "string"]))]
     pub trouble: Option<String>,
 }
 

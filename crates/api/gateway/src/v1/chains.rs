@@ -67,6 +67,7 @@ pub struct Length {
 /// On how many disks a write to a chain must be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(extend("required" = ["least"]))]
 pub struct Copies {
     /// How many at least; `None` for the default.
     #[serde(deserialize_with = "Option::deserialize")]

@@ -311,6 +311,7 @@ shapes! {
         redriveDate[?]: Date,
         error[?]: String,
         exception[?]: String,
+        code[?]: String,
     }
     StopBatch {
         /// At most 100, each `MACHINE:NAME` or an ARN.
