@@ -1,6 +1,6 @@
 //! Changes of a chain's members: real nodes are killed, added and removed as a user would do it.
 
-use crate::cluster::{Cluster, Node, Settings, addresses, program, quorate, run, until};
+use crate::cluster::{Cluster, Node, PATIENCE, Settings, addresses, program, quorate, run, until};
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_etcd_messages::etcdserverpb::cluster_client::ClusterClient;
 use quorate_gateway::v1::{ChainList, ChainRow};
@@ -278,11 +278,14 @@ async fn a_node_is_added_and_takes_the_place_of_one_that_is_removed() {
     members(&added, &[2, 3, 4]);
     let said = quorate(&added, &["chain", "show", "--output", "json"]);
     assert!(said.contains("\"node\":4,\"place\":\"tail\""), "{said}");
-    cluster.nodes[0].put("by others", "1").await.expect("it is no member, and passes it on");
+    cluster.nodes[1].put("by others", "1").await.expect("a put at a node that stays");
     until("it is known to be removed", || {
         let said = quorate(&added, &["node", "list"]);
         said.lines().any(|line| line.trim_start().starts_with("1 ") && line.contains(" removed ")).then_some(())
     });
+    let is_removed = |refusal: tonic::Status| refusal.message().contains("was removed from the cluster");
+    let refuses = async { while !cluster.nodes[0].put("by others", "1").await.is_err_and(is_removed) {} };
+    tokio::time::timeout(PATIENCE, refuses).await.expect("it refuses requests for keys");
     cluster.nodes[0].stop();
 
     // Node 1 also leaves the `_system` log, so the cluster survives the loss of another node.
