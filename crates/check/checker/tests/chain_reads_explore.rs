@@ -7,8 +7,7 @@ use quorate_checker::models::Lists;
 use quorate_checker::models::chain::ListRequest;
 use quorate_checker::models::chain_moves::{Moves, cast};
 use quorate_checker::{Alarms, Faults};
-use quorate_model::Feature;
-use quorate_model::NodeId;
+use quorate_model::{Feature, NodeId};
 use quorate_protocols::chain::{Change, Mutant, Node};
 
 use crate::support::explored;

@@ -14,8 +14,7 @@ use quorate_checker::models::chain::{ListRequest, Seat as _};
 use quorate_checker::models::cluster::{self, Alter, Shape};
 use quorate_checker::simulate::{self, Bounds, Draw, Drift, Fault, Geography, Plan, Report, Severity, Site, simulate};
 use quorate_control::swami::{self, Swami};
-use quorate_model::Feature;
-use quorate_model::{LEVEL_MAX, Pid, time};
+use quorate_model::{Feature, LEVEL_MAX, Pid, time};
 use quorate_protocols::chain::{Mutant, Node};
 
 use crate::support::simulated::{MUTANT_SEEDS_MAX, first, found, holds, seeds};

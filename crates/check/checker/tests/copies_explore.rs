@@ -7,8 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use expect_test::expect;
 use quorate_control::swami::{Addresses, Command, Decision, Founded, Observed, State, System, decide};
-use quorate_model::Feature;
-use quorate_model::{Machine as _, NodeId};
+use quorate_model::{Feature, Machine as _, NodeId};
 use quorate_protocols::chain::{Change, Configuration};
 
 type Nodes = BTreeSet<NodeId>;

@@ -17,8 +17,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use core::time::Duration;
 
-use quorate_model::Feature;
-use quorate_model::{NodeId, wire_enum, wire_struct};
+use quorate_model::{Feature, NodeId, wire_enum, wire_struct};
 
 /// The most values from one source: four for each of the 1,024 keyspaces that a cluster may have.
 pub const VALUES_LEN_MAX: usize = 4_096;

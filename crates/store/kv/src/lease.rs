@@ -10,8 +10,7 @@
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use quorate_model::Feature;
-use quorate_model::Wire;
+use quorate_model::{Feature, Wire};
 
 use super::budget::{PAGES_AT_ONCE, pages};
 use super::command::{LeaseId, Refused, Revision, Span};

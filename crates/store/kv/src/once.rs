@@ -21,9 +21,8 @@
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use quorate_model::Feature;
-use quorate_model::Wire;
 use quorate_model::hash::KeyHash;
+use quorate_model::{Feature, Wire};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::budget::{APPLIED_COST_MAX, Budget, Limit};

@@ -7,8 +7,7 @@ use std::net::SocketAddr;
 
 use quorate_control::swami::trust::TrustCommand;
 use quorate_control::swami::{self, Addresses, Answer, Command, Query, Registered, State};
-use quorate_model::Feature;
-use quorate_model::NodeId;
+use quorate_model::{Feature, NodeId};
 use quorate_protocols::paxos::log::{Outcome, Request};
 use quorate_runtime::clock;
 use schemars::JsonSchema;

@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 use quorate_kv::{KeyValue, Op, Revision};
-use quorate_model::Feature;
-use quorate_model::{DecodeError, Reader, Wire};
+use quorate_model::{DecodeError, Feature, Reader, Wire};
 use quorate_states_language::execution::{
     Description, Event, Execution, PartId, Parts, Start, Status, TaskId, Version,
 };

@@ -2,8 +2,7 @@
 
 use futures_util::future::join_all;
 use quorate_control::swami::{Harm, Picture, Wanted};
-use quorate_model::Feature;
-use quorate_model::NodeId;
+use quorate_model::{Feature, NodeId};
 use quorate_protocols::chain::Place;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -13,8 +13,7 @@ use std::time::Duration;
 
 use quorate_control::cluster::{Message, Record, Role, SYSTEM_KEYSPACE};
 use quorate_control::swami::{self, Command, PATIENCE_MAX, Query, Swami, System};
-use quorate_model::Feature;
-use quorate_model::{LEVEL_MAX, Machine, NodeId, Pid, Process as _, Service};
+use quorate_model::{Feature, LEVEL_MAX, Machine, NodeId, Pid, Process as _, Service};
 use quorate_protocols::chain::{self, Client, ClientBounds, Configuration, Node, NodeOptions};
 use quorate_protocols::operation::{Local, LocalMessage};
 use quorate_protocols::paxos::log::{self, Lease, Members, Request};

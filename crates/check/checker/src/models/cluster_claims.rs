@@ -5,8 +5,7 @@ use std::time::Duration;
 use quorate_control::auth;
 use quorate_control::cluster::{Message, SYSTEM_KEYSPACE};
 use quorate_control::swami::{self, Answer, Chain, Command, State};
-use quorate_model::Feature;
-use quorate_model::{Machine as _, NodeId, Pid};
+use quorate_model::{Feature, Machine as _, NodeId, Pid};
 use quorate_protocols::chain::{Change, Configuration, LocalMessage, Node, Place, Request};
 use quorate_protocols::paxos::log;
 

@@ -6,8 +6,7 @@ use quorate_checker::models::chain::ListRequest;
 use quorate_checker::models::chain_moves::{Moves, cast, drawn};
 use quorate_checker::simulate;
 use quorate_checker::simulate::Draw;
-use quorate_model::Feature;
-use quorate_model::NodeId;
+use quorate_model::{Feature, NodeId};
 use quorate_protocols::chain::{Change, Mutant};
 
 use super::{Alter, mutant_seeds, seeds};

@@ -7,8 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_model::Feature;
-use quorate_model::{DecodeError, NodeId, Wire};
+use quorate_model::{DecodeError, Feature, NodeId, Wire};
 use quorate_protocols::mesh::{Delays, Greeting, Mesh, Outlook, PADDING_BYTES_MAX, Route};
 use quorate_protocols::operation::Condition;
 use tokio::runtime::{Builder, Handle};

@@ -1,8 +1,7 @@
 use alloc::boxed::Box;
 use alloc::{format, vec};
 
-use quorate_model::Feature;
-use quorate_model::{Machine as _, Wire as _};
+use quorate_model::{Feature, Machine as _, Wire as _};
 
 use super::*;
 use crate::swami::{Answer, Command, State, System};

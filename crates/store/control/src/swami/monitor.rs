@@ -3,8 +3,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
-use quorate_model::Feature;
-use quorate_model::{Instant, NodeId};
+use quorate_model::{Feature, Instant, NodeId};
 
 use super::decide::Observed;
 use super::system::Chain;

@@ -2,8 +2,7 @@
 
 use alloc::vec::Vec;
 
-use quorate_model::Feature;
-use quorate_model::NodeId;
+use quorate_model::{Feature, NodeId};
 
 use super::refusal::{Refusal, check};
 use super::system::{Addresses, Answer, NODE_COUNT_MAX, Registered, State, Wanted};

@@ -8,8 +8,7 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::fmt;
 
-use quorate_model::Feature;
-use quorate_model::{NodeId, wire_enum, wire_struct};
+use quorate_model::{Feature, NodeId, wire_enum, wire_struct};
 
 use super::refusal::Refusal;
 use super::system::{Answer, State};

@@ -38,8 +38,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use quorate_model::Feature;
-use quorate_model::{NodeId, wire_enum, wire_struct};
+use quorate_model::{Feature, NodeId, wire_enum, wire_struct};
 use quorate_protocols::chain::Change;
 
 use super::refusal::Refusal;

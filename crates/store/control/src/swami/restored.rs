@@ -14,8 +14,7 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use quorate_model::Feature;
-use quorate_model::NodeId;
+use quorate_model::{Feature, NodeId};
 
 use super::keyspaces::Replication;
 use super::system::{CHAIN_LENGTH_MAX, Command, State};

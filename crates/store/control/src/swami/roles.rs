@@ -8,8 +8,7 @@
 //! A chain treats a member that does not fit like one that is drained: the member stays until another node has replaced it. While writes
 //! wait, a node without the role `store` may stand in. One without the role `workflow` never does, since it could not run the executions.
 
-use quorate_model::Feature;
-use quorate_model::{NodeId, wire_struct};
+use quorate_model::{Feature, NodeId, wire_struct};
 pub use quorate_protocols::gossip::Roles;
 
 use super::refusal::Refusal;

@@ -34,8 +34,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use quorate_model::Feature;
-use quorate_model::{DecodeError, Machine, NodeId, Wire};
+use quorate_model::{DecodeError, Feature, Machine, NodeId, Wire};
 
 pub use super::command::{Answer, Command, Query};
 use super::keyspaces::{Keyspace, Replication};

@@ -15,8 +15,7 @@
 
 use alloc::vec::Vec;
 
-use quorate_model::Feature;
-use quorate_model::{NodeId, wire_struct};
+use quorate_model::{Feature, NodeId, wire_struct};
 
 use super::keyspaces::Replication;
 use super::refusal::Refusal;

@@ -4,8 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use quorate_model::Feature;
-use quorate_model::{DecodeError, Reader, Wire, wire_enum, wire_struct};
+use quorate_model::{DecodeError, Feature, Reader, Wire, wire_enum, wire_struct};
 
 use super::picture::Picture;
 use super::placement::Placement;

@@ -28,8 +28,7 @@ use quorate_kv::lock::{Mode, Place};
 use quorate_kv::share::{Copied, Leaving};
 use quorate_kv::version::Versions;
 use quorate_kv::{Alarm, Command, LeaseId, Op, Range, Reshard, Span, Txn};
-use quorate_model::Feature;
-use quorate_model::{wire_enum, wire_struct};
+use quorate_model::{Feature, wire_enum, wire_struct};
 use quorate_node::keyspace::View;
 
 pub(crate) use browse::{HISTORY_BYTES_MAX, NAMES_BYTES_MAX};

@@ -25,8 +25,7 @@
 
 use alloc::vec::Vec;
 
-use quorate_model::Feature;
-use quorate_model::{Context, Machine, NodeId, Pid};
+use quorate_model::{Context, Feature, Machine, NodeId, Pid};
 
 use super::super::configuration::Configuration;
 use super::super::link::Stamp;

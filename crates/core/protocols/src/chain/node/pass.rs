@@ -4,8 +4,7 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
-use quorate_model::Feature;
-use quorate_model::{Context, Machine};
+use quorate_model::{Context, Feature, Machine};
 
 use super::super::link::Receiver;
 use super::super::message::{Batch, PeerMessage};

@@ -22,8 +22,7 @@
 //!
 //! Rejected: keeping only the last checkpoint, which needs no marks. The tail would send tens of megabytes for one missed write.
 
-use quorate_model::Feature;
-use quorate_model::{Context, Machine};
+use quorate_model::{Context, Feature, Machine};
 
 use super::super::configuration::Configuration;
 use super::super::log::Log;

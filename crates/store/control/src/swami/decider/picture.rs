@@ -3,8 +3,7 @@
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 
-use quorate_model::Feature;
-use quorate_model::{Context, Instant, NodeId};
+use quorate_model::{Context, Feature, Instant, NodeId};
 use quorate_protocols::operation::Request;
 
 use super::super::picture::{Picture, Trouble, Unfit};

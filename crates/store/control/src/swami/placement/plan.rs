@@ -26,8 +26,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use quorate_model::Feature;
-use quorate_model::{NodeId, wire_enum, wire_struct};
+use quorate_model::{Feature, NodeId, wire_enum, wire_struct};
 use quorate_protocols::chain::Change;
 
 use super::super::keyspaces::Keyspace;

@@ -7,8 +7,7 @@ use alloc::string::ToString as _;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use quorate_model::Feature;
-use quorate_model::{Instant, Machine as _, NodeId, Wire as _};
+use quorate_model::{Feature, Instant, Machine as _, NodeId, Wire as _};
 use quorate_protocols::chain::Change;
 
 use super::super::decide::{Decision, Observed, decide};

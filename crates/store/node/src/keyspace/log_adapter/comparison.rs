@@ -16,8 +16,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_kv::{Alarm, AlarmKind, Command, Revision};
-use quorate_model::Feature;
-use quorate_model::{Instant, NodeId};
+use quorate_model::{Feature, Instant, NodeId};
 use quorate_protocols::chain::Request;
 use quorate_runtime::host::AdapterContext;
 use tokio::sync::oneshot;

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use quorate_control::swami::placement::{PlacementCommand, Rebalancer};
 use quorate_control::swami::{Command, State};
-use quorate_model::Feature;
-use quorate_model::{Instant, NodeId};
+use quorate_model::{Feature, Instant, NodeId};
 
 use super::system::Founding;
 

@@ -27,8 +27,7 @@
 use core::cmp::Reverse;
 use core::time::Duration;
 
-use quorate_model::Feature;
-use quorate_model::{Context, Instant, Machine, NodeId};
+use quorate_model::{Context, Feature, Instant, Machine, NodeId};
 
 use super::super::super::ballot::Ballot;
 use super::super::leader::Phase;

@@ -26,8 +26,7 @@
 
 use core::time::Duration;
 
-use quorate_model::Feature;
-use quorate_model::{Context, Instant, Machine, NodeId};
+use quorate_model::{Context, Feature, Instant, Machine, NodeId};
 
 use super::super::leader::Phase;
 use super::super::lease::{Grant, Lease};
