@@ -164,6 +164,7 @@ export type BatchResult = {
   redriveDate?: WorkflowDate;
   error?: string;
   exception?: string;
+  code?: string;
 };
 
 export type BatchResults = {
@@ -354,7 +355,7 @@ export type Compression = {
 export type Condition = "whole" | "short" | "no_spare_copy" | "growing" | "waiting" | "held";
 
 export type Copies = {
-  least?: number;
+  least: number | null;
 };
 
 export type Counts = {
@@ -1048,7 +1049,7 @@ export type MemberReport = {
   committed?: Int;
   round_trip_ms?: number;
   sync_ms?: number;
-  trouble?: string;
+  trouble?: null | string;
   lag: Int | null;
 };
 
@@ -1238,7 +1239,7 @@ export type OwnRow = {
   committed: Int;
   round_trip_ms: number;
   sync_ms: number;
-  trouble: string | null;
+  trouble: null | string;
 };
 
 export type Park = {
