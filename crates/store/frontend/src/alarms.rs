@@ -58,7 +58,7 @@ impl Alarms {
     /// Lowers the alarms for which `is_wanted` holds, in all keyspaces that have them, and returns them.
     ///
     /// # Errors
-    /// See [`Error`]. Some of the alarms may be lowered then.
+    /// See [`Error`](crate::Error). Some of the alarms may be lowered then.
     pub fn lower<'a>(&'a self, is_wanted: Filter<'a>) -> Pending<'a, (Revision, Vec<Alarm>)> {
         Box::pin(async move {
             let (mut revision, raised) = self.of_default().await?;
