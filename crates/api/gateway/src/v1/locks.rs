@@ -85,7 +85,7 @@ routes! {
     /// can set, and stop some time before it is over. Then you have stopped before anybody else can have the lock, whatever happened to the
     /// network.
     ///
-    /// Whoever names a lease may ask again, at any node, and keeps the place in the queue as long as the lease lasts.
+    /// A client with a lease may ask again, at any node, and keeps the place in the queue as long as the lease lasts.
     takeLock: POST "/v1/locks/{key}" (NewLock) -> HeldRow {
         needs: Needs::ChangeKeys,
         run: take(services, decoded(name), body),
