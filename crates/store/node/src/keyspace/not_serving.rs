@@ -32,7 +32,7 @@ pub enum NotServing {
     )]
     LostVote,
     /// An operator has removed it.
-    #[error("this node was removed from its cluster, and only passes requests on: stop it")]
+    #[error("this node was removed from its cluster: stop it")]
     Removed,
     /// It is no member, and its syncs take this long.
     #[error(
