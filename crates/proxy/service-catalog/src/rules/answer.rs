@@ -71,7 +71,12 @@ pub struct Redirect {
 #[schemars(inline)]
 enum WrittenRedirect {
     Url(String),
-    Table { to: String, status: Option<u16> },
+    Table {
+        /// A URL, or a path on the same host.
+        to: String,
+        /// 301, 302, 303, 307 or 308. Default: 302.
+        status: Option<u16>,
+    },
 }
 
 impl Redirect {

@@ -31,8 +31,14 @@ pub enum HeaderRule {
 enum Written {
     Value(String),
     Flag(bool),
-    AddOne { add: String },
-    AddSeveral { add: Vec<String> },
+    AddOne {
+        /// A value that the header gets besides those that it has.
+        add: String,
+    },
+    AddSeveral {
+        /// Several such values.
+        add: Vec<String>,
+    },
 }
 
 impl HeaderRule {
@@ -93,6 +99,7 @@ pub fn is_hop_by_hop(name: &str) -> bool {
 
 /// Whether a byte can be in a name, an address or a port. RFC 3986 allows a few more: the comma reads as two hosts, and a target that
 /// decodes `%` would see another host than the routes.
+#[inline]
 pub const fn is_in_host(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~' | b':' | b'[' | b']')
 }
