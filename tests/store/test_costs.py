@@ -98,7 +98,8 @@ def costs_in(dump):
 
 def test_puts_and_gets_stay_within_their_budgets(binary, folder):
     run("gcc", "-O1", "-fno-builtin", "-shared", "-fPIC", "-o", folder / "copies.so", pathlib.Path(__file__).with_name("copies.c"))
-    [node] = cluster = Cluster(binary, folder, 1, settings="bounds.request_timeout_ms = 60000")
+    # Under valgrind and beside other tests, a lease of the usual length is over before the node has got it.
+    [node] = cluster = Cluster(binary, folder, 1, settings="bounds.request_timeout_ms = 60000\nbounds.failover_min_ms = 2000")
     node.prefix = under_callgrind(folder, "--collect-systime=yes", "--compress-strings=no", "--dump-before=accept4")
     node.environment["LD_PRELOAD"] = str(folder / "copies.so")
     caller = Caller(cluster.up()[0])
