@@ -38,7 +38,7 @@ def growing(args: argparse.Namespace) -> Iterator[list[object]]:
             for node in [node for node in cluster[:count] if not node.pid]:
                 node.join()
                 node.start()
-            until("all are alive", lambda: cluster[0].metric('quorate_gossip_members{standing="alive"}') == count)  # noqa: B023
+            until("all are alive", lambda: cluster[0].metric('quorate_gossip_members{standing="alive"}') == count, pause_s=0.02)  # noqa: B023
             measured = costs(cluster[:count], args.rest)
             yield [count, *medians(measured), short(max(column(measured, "% of a core")))]
 

@@ -83,7 +83,7 @@ def whole(cluster: Cluster, length: int) -> list[int] | None:
 
 
 def settle(cluster: Cluster, length: int) -> list[int]:
-    return until(f"{length} members serve", lambda: whole(cluster, length), SETTLE_WAIT_S)
+    return until(f"{length} members serve", lambda: whole(cluster, length), SETTLE_WAIT_S, pause_s=0.02)
 
 
 def changes(cluster: Cluster) -> Iterator[tuple[str, list[int], Callable[[], object]]]:
@@ -92,7 +92,7 @@ def changes(cluster: Cluster) -> Iterator[tuple[str, list[int], Callable[[], obj
     def change(words: list[object], length: int, is_done: Callable[[list[int]], bool] = bool) -> Callable[[], None]:
         def make() -> None:
             cluster[0].quorate(*words)
-            until(f"{words} is done", lambda: is_done(settle(cluster, length)), SETTLE_WAIT_S)
+            until(f"{words} is done", lambda: is_done(settle(cluster, length)), SETTLE_WAIT_S, pause_s=0.02)
 
         return make
 

@@ -64,7 +64,7 @@ def measure(args: argparse.Namespace, cluster: Cluster, node: Node) -> tuple[lis
     applied = max(other.metric(APPLIED) or 0 for other in cluster if other is not node)
     started = time.monotonic()
     node.start()
-    until(f"node {node.number} is back", lambda: is_back(cluster, node, applied), RETURN_WAIT_S)
+    until(f"node {node.number} is back", lambda: is_back(cluster, node, applied), RETURN_WAIT_S, pause_s=0.02)
     back = time.monotonic()
     received = node.metric(RECEIVED) or 0
     report = result(puts)

@@ -81,7 +81,12 @@ def long_history(cluster: Cluster) -> Rows:
     again = {"Type": "Choice", "Choices": [{"Variable": "$.n", "NumericLessThan": 250_000, "Next": "Count"}], "Default": "End"}
     machine = api.create("long", {"StartAt": "Count", "States": {"Count": count, "Again": again, "End": {"Type": "Succeed"}}})
     execution, memory = api.begin(machine, "one", {"n": 0}), []
-    until("it ends", lambda: memory.append(resident_mib(cluster)) or api.call("DescribeExecution", executionArn=execution)["status"] != "RUNNING")
+
+    def has_ended() -> bool:
+        memory.append(resident_mib(cluster))
+        return api.call("DescribeExecution", executionArn=execution)["status"] != "RUNNING"
+
+    until("it ends", has_ended, pause_s=0.02)
     ended, last = api.ended(execution), api.call("GetExecutionHistory", executionArn=execution, reverseOrder=True, maxResults=1)["events"][0]
     assert ended["status"] == "SUCCEEDED", ended
     half, whole = max(memory[: len(memory) // 2 + 1]), max(memory)

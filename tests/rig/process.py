@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from . import leniency, ports
-from .waiting import PATIENCE_S, until
+from .waiting import PATIENCE_S, PAUSE_S_MIN, until
 
 P = TypeVar("P", bound="Process")
 #: All processes of the open workspaces, also those that have ended.
@@ -136,7 +136,7 @@ class Process:
             assert not has_ended, f"waited until {what}, but the program ended: {self.said()[-2000:]}"
             return False
 
-        until(what, look, patience_s)
+        until(what, look, patience_s, pause_s=PAUSE_S_MIN)
 
     def __enter__(self: P) -> P:  # noqa: PYI019
         return self
