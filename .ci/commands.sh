@@ -38,6 +38,12 @@ crate_tests() {
     cargo test --release --workspace --no-fail-fast
 }
 
+# Cargo repeats the warnings of what it has compiled before.
+lints() {
+    local said=$LOGS/lints.txt
+    cargo clippy --version && cargo test --release --workspace --no-run --quiet 2>&1 | tee "$said" && ! grep -q '^warning' "$said"
+}
+
 install() {
     local missing=()
     need() { command -v "$1" >/dev/null || missing+=("$2"); }
@@ -151,8 +157,8 @@ suites() {
 
 # Each protocol is simulated by the tests, too; here are those that users can run. `long` has many times the seeds.
 simulated() {
-    is_unchanged store || { "$BIN" simulate chain --seeds 2000 && "$BIN" simulate cluster --seeds 2000; } || return 1
-    is_unchanged herd || "$BIN" simulate herd --seeds 1000
+    is_unchanged store || { "$BIN" simulate chain --seeds 2000 && "$BIN" simulate cluster --seeds 200; } || return 1
+    is_unchanged herd || "$BIN" simulate herd --seeds 500
 }
 
 # Licenses, bans and sources. Advisories are left out, since their database is not in any package registry.

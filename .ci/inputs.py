@@ -152,17 +152,6 @@ def python(tree: Tree) -> Parts:
     return {WHOLE: tree.under("ruff.toml", "clients/python", "conformance/e2e/etcd") | {file for file in tree.files if file.endswith(".py")}}
 
 
-def own_workspace(folder: str) -> Callable[[Tree], Parts]:
-    """A workspace beside ours, which names some of our crates by their paths."""
-
-    def reads(tree: Tree) -> Parts:
-        paths = re.findall(r'path = "([^"]+)"', tree.text(f"{folder}/Cargo.toml"))
-        crates = tree.with_dependencies(posixpath.normpath(f"{folder}/{path}") for path in paths)
-        return {WHOLE: tree.sources(crates) | tree.under(folder)}
-
-    return reads
-
-
 def simulations(tree: Tree) -> Parts:
     command = {file for file in tree.under("crates") if "simulat" in posixpath.basename(file) and "/src/" in file}
 

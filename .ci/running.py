@@ -20,7 +20,6 @@ from selection import Plan
 from steps import Lane, Step
 
 HERE = Path(__file__).resolve().parent
-IDLE_LANES = (Lane.COMPUTING, Lane.LINTING)
 #: The exit status of `timeout` at the limit.
 TIMED_OUT = 124
 
@@ -80,7 +79,7 @@ class Runner:
             **os.environ, "CARGO_TERM_COLOR": "never", "CARGO_INCREMENTAL": "0", "RUST_BACKTRACE": "1",
             "CI_TARGET": str(self.target), "CI_STEP": step.name, "CI_UNCHANGED": " ".join(self.plan.unchanged.get(step.name, [])),
         }
-        priority = ["chrt", "--idle", "0"] if step.lane in IDLE_LANES else []
+        priority = ["chrt", "--idle", "0"] if step.lane is Lane.COMPUTING else []
         limit = ["timeout", "--kill-after=10", str(step.limit_s)]
         shell = ["bash", "-c", f'run() {{ exec bash .ci/commands.sh "$@"; }}; {step.command}', step.name, *self.plan.chosen.get(step.name, [])]
         with log.open("wb") as file:

@@ -21,8 +21,6 @@ class Lane(enum.Enum):
     NETWORK = enum.auto()
     #: Most tests wait more than they work. Checks that only compute get the processor time that the tests leave.
     COMPUTING = enum.auto()
-    #: The same, but these hold cargo's lock on the build, so they begin after the last step that needs the lock.
-    LINTING = enum.auto()
     #: etcd's end-to-end suite has the ports from 20000 on, which pytest's tests leave alone.
     ETCD = enum.auto()
 
@@ -70,14 +68,12 @@ STEPS = (
     Step("programs", 1800, "cargo build --release --workspace --bins --examples", needs=BUILD),
     Step("tidy", 600, "run xtask tidy", after=(Lane.NETWORK,)),
     Step("bpf", 600, "run xtask bpf --check", inputs.under("crates/jlb", "xtask"), after=(Lane.NETWORK,)),
-    Step("fuzz", 3600, "run fuzz", inputs.own_workspace("fuzz"), lane=Lane.COMPUTING),
+    # It compiles the tests, which lints them and all that they contain: see .cargo/rustc-wrapper.
+    Step("clippy", 1800, "run lints", inputs.workspace),
     Step("simulate", 3600, "run simulated", inputs.simulations, BUILD, Lane.COMPUTING),
-    Step("load_generator", 3600, "run load_generator", inputs.own_workspace("bench/etcd/load"), lane=Lane.COMPUTING),
     Step("tests", 2400, "run crate_tests", inputs.crate_tests, after=(Lane.NETWORK,)),
     Step("slow_disk", 900, "run slow_disk", inputs.store_and(), after=(Lane.NETWORK,)),
     Step("regions", 200, "run distance --round-trips 70 300 --places all deciding --seconds 5", inputs.store_and("bench", "tests/rig"), BUILD),
-    Step("clippy", 3600, "cargo clippy --workspace --all-targets --release -q -- -D warnings", inputs.workspace, lane=Lane.LINTING),
-    Step("docs", 3600, 'RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --release -q', inputs.workspace, lane=Lane.LINTING),
     Step("e2e", 1800, "run etcd_end_to_end", inputs.store_and("conformance"), BUILD, Lane.ETCD),
     Step("pytest", 3600, 'run chosen_files "$@"', inputs.test_files, PROGRAMS, after=(Lane.NETWORK,)),
     Step("suites", 1500, "run suites", inputs.store_and("conformance", "tests/rig"), BUILD, after=(Lane.ETCD,)),
@@ -111,6 +107,10 @@ def long_tests(name: str, limit_s: int, arguments: str) -> Step:
 
 #: These run only when they, or `long`, are asked for.
 LONG_STEPS = (
+    # Each of these three compiles the workspace's dependencies once more, to check a few lines.
+    Step("docs", 1800, 'RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --release -q'),
+    Step("fuzz", 900, "run fuzz"),
+    Step("load_generator", 900, "run load_generator"),
     Step("proofs", 3600, "cargo test --release -p quorate-checker --features proofs --test all"),
     Step("store_histories", 900, "cargo test --release -p quorate-kv --features proofs --lib random"),
     long_tests("migrate_large", 1800, "-rP tests/backup/test_migration.py"),

@@ -33,7 +33,6 @@ FILES = {
     **{f"{crate.folder}/src/lib.rs": "" for crate in CRATES},
     **dict.fromkeys([*ALL_TESTS, "Cargo.lock", "docs/rules.md", "docs/clients.md", "tests/rig/cluster.py", "tests/store/copies.c"], ""),
     "crates/quorate/tests/manual.rs": 'include_str!("../../../docs/clients.md")',
-    "fuzz/Cargo.toml": 'quorate-kv = { path = "../crates/store/kv" }',
     "bench/etcd/load/Cargo.toml": "",
     "tests/proxy/harness.py": 'PAGE = ROOT / "docs/rules.md"',
     RULES: "from . import harness",
@@ -83,14 +82,14 @@ class Selection(unittest.TestCase):
 
     def test_a_product_runs_its_tests_and_those_that_mention_it(self) -> None:
         plan = after([PROXY])
-        self.assertEqual(set(plan.chosen), ALWAYS | {"fmt", "clippy", "docs", "tests", "pytest"})
+        self.assertEqual(set(plan.chosen), ALWAYS | {"fmt", "clippy", "tests", "pytest"})
         self.assertEqual(set(plan.chosen["pytest"]), {RULES, HABITS, PAGES})
         self.assertEqual(plan.chosen["tests"], ["quorate-proxy", "quorate"])
 
     def test_the_store_the_lock_file_and_the_rig_run_the_tests_of_all_products(self) -> None:
         for file in (KV, "Cargo.lock", "tests/rig/cluster.py"):
             self.assertEqual(set(after([file]).chosen["pytest"]), ALL_TESTS)
-        self.assertLessEqual({"fuzz", "simulate", "slow_disk", "e2e", "suites"}, set(after([KV]).chosen))
+        self.assertLessEqual({"simulate", "slow_disk", "e2e", "suites"}, set(after([KV]).chosen))
 
     def test_a_crate_runs_the_simulations_and_the_tests_that_depend_on_it(self) -> None:
         self.assertEqual(after(["crates/workflows/herd/src/lib.rs"]).chosen["simulate"], ["herd"])
@@ -109,7 +108,7 @@ class Selection(unittest.TestCase):
         plan = after([PROXY], "quick", durations={f"{RULES}::test": 800, f"{HABITS}::test": 1})
         self.assertEqual(plan.chosen["pytest"], [RULES])
         self.assertEqual(set(plan.postponed), {HABITS, PAGES})
-        self.assertNotIn("docs", plan.chosen)
+        self.assertNotIn("e2e", plan.chosen)
 
     def test_only_a_pass_on_inputs_that_stood_still_is_remembered(self) -> None:
         before = {"tests": {"passes": "1", "fails": "1", "moves": "1"}}

@@ -59,9 +59,7 @@ pub mod cast;
 pub mod explore;
 mod fingerprint;
 pub mod linearizable;
-#[cfg(not(test))]
 pub mod models;
-#[cfg(not(test))]
 pub mod protocols;
 pub mod simulate;
 pub mod trace;
