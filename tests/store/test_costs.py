@@ -7,6 +7,7 @@ import struct
 
 import h2.connection
 import h2.events
+import pytest
 from rig import Cluster, b64, run, until
 from rig.callgrind import under_callgrind
 
@@ -96,10 +97,10 @@ def costs_in(dump):
     }
 
 
+@pytest.mark.quiet  # beside other tests, valgrind is so slow that each burst also counts work that goes by the clock
 def test_puts_and_gets_stay_within_their_budgets(binary, folder):
     run("gcc", "-O1", "-fno-builtin", "-shared", "-fPIC", "-o", folder / "copies.so", pathlib.Path(__file__).with_name("copies.c"))
-    # Under valgrind and beside other tests, a lease of the usual length is over before the node has got it.
-    [node] = cluster = Cluster(binary, folder, 1, settings="bounds.request_timeout_ms = 60000\nbounds.failover_min_ms = 2000")
+    [node] = cluster = Cluster(binary, folder, 1, settings="bounds.request_timeout_ms = 60000")
     node.prefix = under_callgrind(folder, "--collect-systime=yes", "--compress-strings=no", "--dump-before=accept4")
     node.environment["LD_PRELOAD"] = str(folder / "copies.so")
     caller = Caller(cluster.up()[0])
