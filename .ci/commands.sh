@@ -135,14 +135,10 @@ stop_dev() {
 suites() {
     # Ports of their own: the first suite has etcd's, which some of its tests need.
     local suite status=0 running=() PORT=$PORT ENDPOINTS=$ENDPOINTS
-    for suite in python-etcd3 etcdctl etcd3gw tooz etcd-client npm-etcd3; do
+    for suite in python-etcd3 etcdctl etcd3gw tooz npm-etcd3; do
         (
             trap '[[ -n $DEV ]] && kill -KILL -- "-$DEV" 2>/dev/null' EXIT
-            if [[ $suite == etcd-client ]]; then # one of its tests waits until a token expires
-                timeout --kill-after=10 700 conformance/on_cluster.py --binary "$BIN" --port $PORT --flag=--auth-token-ttl=3 "conformance/$suite/run.sh"
-            else
-                fresh_cluster 700 bash "conformance/$suite/run.sh" "$ENDPOINTS"
-            fi
+            fresh_cluster 700 bash "conformance/$suite/run.sh" "$ENDPOINTS"
         ) >"$LOGS/$suite.log" 2>&1 &
         running+=("$!:$suite")
         PORT=$((PORT + 10))
@@ -153,6 +149,11 @@ suites() {
         cat "$LOGS/${suite#*:}.log"
     done
     return $status
+}
+
+# One of its tests waits until a token expires.
+rust_etcd_client() {
+    conformance/on_cluster.py --binary "$BIN" --port $PORT --flag=--auth-token-ttl=3 conformance/etcd-client/run.sh
 }
 
 # Each protocol is simulated by the tests, too; here are those that users can run. `long` has many times the seeds.

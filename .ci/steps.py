@@ -69,14 +69,14 @@ STEPS = (
     Step("tidy", 600, "run xtask tidy", after=(Lane.NETWORK,)),
     Step("bpf", 600, "run xtask bpf --check", inputs.under("crates/jlb", "xtask"), after=(Lane.NETWORK,)),
     # It compiles the tests, which lints them and all that they contain: see .cargo/rustc-wrapper.
-    Step("clippy", 1800, "run lints", inputs.workspace),
+    Step("clippy", 3600, "run lints", inputs.workspace, lane=Lane.COMPUTING),
     Step("simulate", 3600, "run simulated", inputs.simulations, BUILD, Lane.COMPUTING),
-    Step("tests", 2400, "run crate_tests", inputs.crate_tests, after=(Lane.NETWORK,)),
-    Step("slow_disk", 900, "run slow_disk", inputs.store_and(), after=(Lane.NETWORK,)),
-    Step("regions", 200, "run distance --round-trips 70 300 --places all deciding --seconds 5", inputs.store_and("bench", "tests/rig"), BUILD),
     Step("e2e", 1800, "run etcd_end_to_end", inputs.store_and("conformance"), BUILD, Lane.ETCD),
     Step("pytest", 3600, 'run chosen_files "$@"', inputs.test_files, PROGRAMS, after=(Lane.NETWORK,)),
     Step("suites", 1500, "run suites", inputs.store_and("conformance", "tests/rig"), BUILD, after=(Lane.ETCD,)),
+    Step("tests", 2400, "run crate_tests", inputs.crate_tests, after=(Lane.NETWORK, Lane.COMPUTING)),
+    Step("slow_disk", 900, "run slow_disk", inputs.store_and(), after=(Lane.NETWORK, Lane.COMPUTING)),
+    Step("regions", 200, "run distance --round-trips 70 300 --places all deciding --seconds 5", inputs.store_and("bench", "tests/rig"), BUILD),
 )
 
 #: Tests whose duration is unknown run in this order, so the folders with many short tests come last.
@@ -107,10 +107,11 @@ def long_tests(name: str, limit_s: int, arguments: str) -> Step:
 
 #: These run only when they, or `long`, are asked for.
 LONG_STEPS = (
-    # Each of these three compiles the workspace's dependencies once more, to check a few lines.
+    # Each of these four compiles a tree of dependencies for itself.
     Step("docs", 1800, 'RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --release -q'),
     Step("fuzz", 900, "run fuzz"),
     Step("load_generator", 900, "run load_generator"),
+    Step("rust_etcd_client", 900, "run rust_etcd_client", needs=BUILD),
     Step("proofs", 3600, "cargo test --release -p quorate-checker --features proofs --test all"),
     Step("store_histories", 900, "cargo test --release -p quorate-kv --features proofs --lib random"),
     long_tests("migrate_large", 1800, "-rP tests/backup/test_migration.py"),
