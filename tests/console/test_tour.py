@@ -6,6 +6,7 @@ import os
 import signal
 import time
 
+import pytest
 from dev.processes import command_of, states_in_session
 from events.test_events import settled
 from playwright.sync_api import expect
@@ -80,6 +81,7 @@ def test_the_overview_names_a_slow_network_until_it_is_healed(binary, folder, vi
     until("all is well again", lambda: "is well" in tab.card("Health").inner_text())
 
 
+@pytest.mark.quiet  # the demo and a browser need most of two cores, and the steps of the tour wait for healthy nodes
 def test_the_tour_outlasts_the_node_that_serves_it(binary, folder, visit):
     dev = Dev(binary, folder, flags=["--demo"]).up()
     tab = visit(f"{dev[0].url}/console/#/tour")
