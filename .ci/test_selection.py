@@ -33,7 +33,6 @@ FILES = {
     **{f"{crate.folder}/src/lib.rs": "" for crate in CRATES},
     **dict.fromkeys([*ALL_TESTS, "Cargo.lock", "docs/rules.md", "docs/clients.md", "tests/rig/cluster.py", "tests/store/copies.c"], ""),
     "crates/quorate/tests/manual.rs": 'include_str!("../../../docs/clients.md")',
-    "bench/etcd/load/Cargo.toml": "",
     "tests/proxy/harness.py": 'PAGE = ROOT / "docs/rules.md"',
     RULES: "from . import harness",
     HABITS: 'node.quorate("service", "create")',
