@@ -29,8 +29,8 @@ import inputs
 import rotation
 import selection
 import summary
-from running import Runner
-from steps import LONG_STEPS, STEPS
+from running import Runner, in_lanes
+from steps import LONG_STEPS, STEPS, Step
 
 ROOT = Path(__file__).resolve().parents[1]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
@@ -64,7 +64,7 @@ def main() -> bool:
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, runner.stop)
     try:
-        runner.run_all(STEPS)
+        in_lanes([step for step in STEPS if step.name in plan.chosen], runner.run)
         verdicts = {name: outcome.verdicts(plan.chosen[name]) for name, outcome in runner.outcomes.items()}
         after = selection.digests_of(inputs.read_tree(ROOT), toolchain)
         PASSED.write_text(json.dumps(selection.remember(read_json(PASSED), verdicts, before, after)))
@@ -98,16 +98,20 @@ def run_long_steps(runner: Runner, names: list[str], deadline: float) -> None:
     passes = rotation.read(ROOT / LONG_PASSES)
     has_changes = output("git", "status", "--porcelain", "--", ".", f":!{LONG_PASSES}")
     commit = output("git", "rev-parse", "--short=8", "HEAD") + ("+" if has_changes else "")
-    for step in rotation.stalest_first(wanted, passes):
+
+    def run_if_it_fits(step: Step) -> None:
         if time.monotonic() + rotation.expected_s(step, passes) > deadline:
             last = f"last passed at {passes[step.name].commit}" if step.name in passes else "has no recorded pass"
             runner.left_out[step.name] = f"it does not fit in the time that is left, and {last}"
-            continue
+            return
         runner.run(step)
         outcome = runner.outcomes.get(step.name)
         if outcome and outcome.passed and not outcome.failed:
-            passes[step.name] = rotation.Pass(commit, time.strftime("%Y-%m-%dT%H:%MZ", time.gmtime()), round(outcome.wall_s))
-            rotation.write(ROOT / LONG_PASSES, passes)
+            with runner.lock:
+                passes[step.name] = rotation.Pass(commit, time.strftime("%Y-%m-%dT%H:%MZ", time.gmtime()), round(outcome.wall_s))
+                rotation.write(ROOT / LONG_PASSES, passes)
+
+    in_lanes(rotation.in_order(wanted, passes), run_if_it_fits)
 
 
 def files_in_work() -> list[str]:

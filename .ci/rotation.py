@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from steps import Step
+from steps import Lane, Step
 
 HEADER = "# `.ci/run` writes when each long step last passed. A + means that the commit had further changes.\n# step\tcommit\ttime\tseconds\n"
 UNITS_S = {"s": 1, "m": 60, "h": 3600}
@@ -29,8 +29,9 @@ def write(path: Path, passes: Mapping[str, Pass]) -> None:
     path.write_text(HEADER + "".join(f"{name}\t{last.commit}\t{last.time}\t{last.seconds}\n" for name, last in sorted(passes.items())))
 
 
-def stalest_first(steps: Iterable[Step], passes: Mapping[str, Pass]) -> list[Step]:
-    return sorted(steps, key=lambda step: passes[step.name].time if step.name in passes else "")
+def in_order(steps: Iterable[Step], passes: Mapping[str, Pass]) -> list[Step]:
+    """The stalest first. Those with a lane of their own all begin at once, so they come before the others."""
+    return sorted(steps, key=lambda step: (step.lane is Lane.MAIN, passes[step.name].time if step.name in passes else ""))
 
 
 def expected_s(step: Step, passes: Mapping[str, Pass]) -> float:

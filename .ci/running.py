@@ -9,7 +9,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
@@ -24,6 +24,20 @@ HERE = Path(__file__).resolve().parent
 TIMED_OUT = 124
 
 
+def in_lanes(steps: Iterable[Step], run: Callable[[Step], None]) -> None:
+    lanes = {lane: ThreadPoolExecutor(1) for lane in Lane}
+    begun: dict[Lane, list[Future[None]]] = {lane: [] for lane in Lane}
+    for step in steps:
+        for earlier in (future for lane in step.after for future in begun[lane]):
+            earlier.result()
+        if step.lane is Lane.MAIN:
+            run(step)
+        else:
+            begun[step.lane].append(lanes[step.lane].submit(run, step))
+    for future in (future for futures in begun.values() for future in futures):
+        future.result()
+
+
 class Runner:
     def __init__(self, plan: Plan, target: Path) -> None:
         self.plan, self.target, self.logs = plan, target, target / "ci"
@@ -34,21 +48,6 @@ class Runner:
         self.lock = threading.RLock()
         self.processes: set[int] = set()
         self.is_stopped = False
-
-    def run_all(self, steps: Iterable[Step]) -> None:
-        lanes = {lane: ThreadPoolExecutor(1) for lane in Lane}
-        begun: dict[Lane, list[Future[None]]] = {lane: [] for lane in Lane}
-        for step in steps:
-            if step.name not in self.plan.chosen:
-                continue
-            for earlier in (future for lane in step.after for future in begun[lane]):
-                earlier.result()
-            if step.lane is Lane.MAIN:
-                self.run(step)
-            else:
-                begun[step.lane].append(lanes[step.lane].submit(self.run, step))
-        for future in (future for futures in begun.values() for future in futures):
-            future.result()
 
     def run(self, step: Step) -> None:
         if broken := [name for name in step.needs if name not in self.outcomes or self.outcomes[name].failed]:

@@ -60,7 +60,7 @@ STEPS = (
     Step("install", 1800, "run install", lane=Lane.NETWORK),
     Step("deny", 1800, "run deny", inputs.manifests, lane=Lane.NETWORK),
     Step("python", 600, "bash clients/python/check.sh", inputs.python, lane=Lane.NETWORK),
-    Step("selection", 120, "python3 .ci/test_selection.py", inputs.under(".ci"), lane=Lane.NETWORK),
+    Step("selection", 120, "python3 .ci/test_selection.py", inputs.under(".ci", "tests"), lane=Lane.NETWORK),
     Step("console", 600, "bash console/check.sh", inputs.under("console", "crates/api/console"), lane=Lane.NETWORK),
     Step("build", 3000, "cargo build --release"),
     Step("size", 60, f"run size {PROGRAM_BYTES_MAX}", needs=BUILD),
@@ -105,19 +105,26 @@ def long_tests(name: str, limit_s: int, arguments: str) -> Step:
     return Step(name, limit_s, f"run end_to_end -m long {arguments}", needs=PROGRAMS)
 
 
+def computing(name: str, limit_s: int, command: str, needs: tuple[str, ...] = ()) -> Step:
+    return Step(name, limit_s, command, needs=needs, lane=Lane.COMPUTING)
+
+
+#: For steps that judge times, or that would wait for cargo's lock on the build.
+ALONE = (Lane.COMPUTING,)
+
 #: These run only when they, or `long`, are asked for.
 LONG_STEPS = (
     # Each of these four compiles a tree of dependencies for itself.
-    Step("docs", 1800, 'RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --release -q'),
-    Step("fuzz", 900, "run fuzz"),
-    Step("load_generator", 900, "run load_generator"),
+    computing("docs", 5400, 'RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --release -q'),
+    computing("fuzz", 3600, "run fuzz"),
+    computing("load_generator", 1800, "run load_generator"),
     Step("rust_etcd_client", 900, "run rust_etcd_client", needs=BUILD),
-    Step("proofs", 3600, "cargo test --release -p quorate-checker --features proofs --test all"),
-    Step("store_histories", 900, "cargo test --release -p quorate-kv --features proofs --lib random"),
+    computing("proofs", 14400, "cargo test --release -p quorate-checker --features proofs --test all"),
+    computing("store_histories", 3600, "cargo test --release -p quorate-kv --features proofs --lib random"),
     long_tests("migrate_large", 1800, "-rP tests/backup/test_migration.py"),
     long_tests("workflow_kills", 3600, "-rP tests/workflows/test_kills.py"),
-    Step("cluster_seeds", 3600, "run simulate cluster --seeds 20000", needs=BUILD),
-    Step("herd_seeds", 1800, "run simulate herd --seeds 30000", needs=BUILD),
+    computing("cluster_seeds", 10800, "run simulate cluster --seeds 20000", needs=BUILD),
+    computing("herd_seeds", 5400, "run simulate herd --seeds 30000", needs=BUILD),
     long_tests("money", 3600, "-rP tests/workflows/test_money.py tests/workflows/test_failovers.py"),
     long_tests("proxy_upgrades", 600, "-n 0 -s tests/proxy/test_upgrades.py"),
     long_tests("proxy_faults", 600, "-n 0 -s tests/proxy/test_faults.py"),
@@ -126,18 +133,20 @@ LONG_STEPS = (
     long_tests("s3", 900, "tests/backup/test_s3.py tests/workflows/test_aws_s3.py"),
     long_tests("map_runs", 3600, "-n 0 -s tests/workflows/test_map_runs.py"),
     long_tests("aws_protocols", 1800, "tests/workflows/test_aws_protocols.py"),
+    long_tests("store_kills", 3000, "tests/faults/test_kills.py tests/faults/test_locks.py"),
+    long_tests("large_console", 2400, "tests/console"),
     long_tests("partition", 600, "tests/faults/test_partition.py"),
     long_tests("new_route", 300, "-n 0 tests/faults/test_gray.py"),
     long_tests("zones", 1200, "tests/store/test_placement.py"),
     long_tests("many_links", 600, "tests/tls/test_nodes.py"),
     long_tests("kubernetes", 1800, "-n 2 tests/kubernetes"),
     Step("soak", 5400, "run soak", needs=PROGRAMS),
-    Step("on_disk", 1200, "run on_disk"),
-    Step("distance", 900, "run distance", needs=BUILD),
-    Step("slow_node", 400, "run distance --slow-disk", needs=BUILD),
+    Step("on_disk", 1200, "run on_disk", after=ALONE),
+    Step("distance", 900, "run distance", needs=BUILD, after=ALONE),
+    Step("slow_node", 400, "run distance --slow-disk", needs=BUILD, after=ALONE),
     long_tests("upgrade", 3000, "tests/upgrade"),
-    Step("package", 3900, "run package", needs=PROGRAMS),
-    long_tests("tools", 600, "tests/store --ignore tests/store/test_placement.py"),
+    Step("package", 3900, "run package", needs=PROGRAMS, after=ALONE),
+    long_tests("tools", 600, "tests/store tests/proxy/test_monitoring.py --ignore tests/store/test_placement.py"),
     long_tests("portable", 900, "tests/install/test_portable.py"),
     long_tests("products", 1500, "conformance/products"),
 )

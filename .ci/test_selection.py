@@ -125,7 +125,14 @@ class Selection(unittest.TestCase):
     def test_long_steps_that_never_passed_come_first_and_then_the_oldest(self) -> None:
         recent, old, never = LONG_STEPS[:3]
         passes = {recent.name: rotation.Pass("b", "2027-01-02T00:00Z", 5), old.name: rotation.Pass("a", "2026-12-31T00:00Z", 5)}
-        self.assertEqual(rotation.stalest_first([recent, old, never], passes), [never, old, recent])
+        self.assertEqual(rotation.in_order([recent, old, never], passes), [never, old, recent])
+
+    def test_each_file_with_long_tests_is_in_a_long_step(self) -> None:
+        root = Path(__file__).resolve().parents[1]
+        named = {word for step in LONG_STEPS for word in step.command.split()} | set((root / ".ci/commands.sh").read_text().split())
+        files = [file.relative_to(root) for file in root.glob("tests/*/test_*.py") if "mark.long" in file.read_text()]
+        self.assertTrue(files)
+        self.assertEqual([file for file in files if not {str(file), str(file.parent)} & named], [])
 
     def test_a_name_means_one_thing(self) -> None:
         self.assertEqual(len(selection.NAMES), len(set(selection.NAMES)))
