@@ -38,10 +38,25 @@ crate_tests() {
     cargo test --release --workspace --no-fail-fast
 }
 
-# Cargo repeats the warnings of what it has compiled before.
+formatted() {
+    { cargo fmt --version || rustup component add rustfmt; } && cargo fmt --all --check
+}
+
+# Cargo repeats the warnings of what it has compiled before. It does not know whether clippy has compiled a test, but the test's list of inputs does.
 lints() {
-    local said=$LOGS/lints.txt
-    cargo clippy --version && cargo test --release --workspace --no-run --quiet 2>&1 | tee "$said" && ! grep -q '^warning' "$said"
+    local said=$LOGS/lints.txt program
+    cargo clippy --version || rustup component add clippy || return 1
+    cargo test --release --workspace --no-run 2>"$said" || { cat "$said"; return 1; }
+    for program in $(sed -n 's/^ *Executable .*(\(.*\))$/\1/p' "$said"); do
+        grep -q CLIPPY_ARGS "$program.d" || rm "$program"
+    done
+    { cargo test --release --workspace --no-run --quiet && cargo build --release --workspace --bins --examples --quiet; } 2>&1 | tee "$said" &&
+        ! grep -q '^warning' "$said"
+}
+
+on_patroni() {
+    command -v patroni >/dev/null || { apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq install -y --no-install-recommends patroni python3-etcd python3-idna; } &&
+        "${PYTEST[@]}" -n 0 -s -m long conformance/patroni
 }
 
 install() {

@@ -98,20 +98,21 @@ def run_long_steps(runner: Runner, names: list[str], deadline: float) -> None:
     passes = rotation.read(ROOT / LONG_PASSES)
     has_changes = output("git", "status", "--porcelain", "--", ".", f":!{LONG_PASSES}")
     commit = output("git", "rev-parse", "--short=8", "HEAD") + ("+" if has_changes else "")
+    due = rotation.due(wanted, passes, deadline - time.monotonic())
+    for step in (step for step in wanted if step not in due):
+        last = f"last passed at {passes[step.name].commit}" if step.name in passes else "has no recorded pass"
+        runner.left_out[step.name] = f"it does not fit in the time that is left, and {last}"
 
-    def run_if_it_fits(step: Step) -> None:
-        if time.monotonic() + rotation.expected_s(step, passes) > deadline:
-            last = f"last passed at {passes[step.name].commit}" if step.name in passes else "has no recorded pass"
-            runner.left_out[step.name] = f"it does not fit in the time that is left, and {last}"
-            return
+    def run_and_record(step: Step) -> None:
         runner.run(step)
         outcome = runner.outcomes.get(step.name)
         if outcome and outcome.passed and not outcome.failed:
             with runner.lock:
-                passes[step.name] = rotation.Pass(commit, time.strftime("%Y-%m-%dT%H:%MZ", time.gmtime()), round(outcome.wall_s))
+                now = time.strftime("%Y-%m-%dT%H:%MZ", time.gmtime())
+                passes[step.name] = rotation.Pass(commit, now, round(outcome.wall_s), outcome.skipped)
                 rotation.write(ROOT / LONG_PASSES, passes)
 
-    in_lanes(rotation.in_order(wanted, passes), run_if_it_fits)
+    in_lanes(due, run_and_record)
 
 
 def files_in_work() -> list[str]:

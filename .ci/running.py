@@ -22,6 +22,8 @@ from steps import Lane, Step
 HERE = Path(__file__).resolve().parent
 #: The exit status of `timeout` at the limit.
 TIMED_OUT = 124
+#: Linux may share the processor among sessions first, and each node of a test has its own. So the session needs the low priority, too.
+IDLE = ["setsid", "sh", "-c", '{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec chrt --idle 0 "$@"', "idle"]
 
 
 def in_lanes(steps: Iterable[Step], run: Callable[[Step], None]) -> None:
@@ -78,7 +80,7 @@ class Runner:
             **os.environ, "CARGO_TERM_COLOR": "never", "CARGO_INCREMENTAL": "0", "RUST_BACKTRACE": "1",
             "CI_TARGET": str(self.target), "CI_STEP": step.name, "CI_UNCHANGED": " ".join(self.plan.unchanged.get(step.name, [])),
         }
-        priority = ["chrt", "--idle", "0"] if step.lane is Lane.COMPUTING else []
+        priority = IDLE if step.lane is Lane.COMPUTING else []
         limit = ["timeout", "--kill-after=10", str(step.limit_s)]
         shell = ["bash", "-c", f'run() {{ exec bash .ci/commands.sh "$@"; }}; {step.command}', step.name, *self.plan.chosen.get(step.name, [])]
         with log.open("wb") as file:

@@ -56,11 +56,11 @@ STORE = ("crates/store", "crates/core", "crates/api/etcd", "crates/server")
 
 #: In the order in which they begin. A step of another lane than MAIN begins when the steps of MAIN above it have ended.
 STEPS = (
-    Step("fmt", 120, "cargo fmt --all --check", inputs.workspace),
+    Step("fmt", 120, "run formatted", inputs.workspace),
     Step("install", 1800, "run install", lane=Lane.NETWORK),
     Step("deny", 1800, "run deny", inputs.manifests, lane=Lane.NETWORK),
     Step("python", 600, "bash clients/python/check.sh", inputs.python, lane=Lane.NETWORK),
-    Step("selection", 120, "python3 .ci/test_selection.py", inputs.under(".ci", "tests"), lane=Lane.NETWORK),
+    Step("selection", 120, "python3 .ci/test_selection.py", inputs.under(".ci", "tests", "conformance"), lane=Lane.NETWORK),
     Step("console", 600, "bash console/check.sh", inputs.under("console", "crates/api/console"), lane=Lane.NETWORK),
     Step("build", 3000, "cargo build --release"),
     Step("size", 60, f"run size {PROGRAM_BYTES_MAX}", needs=BUILD),
@@ -101,8 +101,8 @@ SUITES = (
 QUICK = ("fmt", "install", "deny", "python", "selection", "size", "tidy", "tests", "clippy")
 
 
-def long_tests(name: str, limit_s: int, arguments: str) -> Step:
-    return Step(name, limit_s, f"run end_to_end -m long {arguments}", needs=PROGRAMS)
+def long_tests(name: str, limit_s: int, arguments: str, after: tuple[Lane, ...] = ()) -> Step:
+    return Step(name, limit_s, f"run end_to_end -m long {arguments}", needs=PROGRAMS, after=after)
 
 
 def computing(name: str, limit_s: int, command: str, needs: tuple[str, ...] = ()) -> Step:
@@ -129,12 +129,12 @@ LONG_STEPS = (
     long_tests("proxy_upgrades", 600, "-n 0 -s tests/proxy/test_upgrades.py"),
     long_tests("proxy_faults", 600, "-n 0 -s tests/proxy/test_faults.py"),
     long_tests("rollouts", 2400, "-n 0 -s tests/proxy/test_rollouts.py tests/proxy/test_elections.py tests/proxy/test_names.py"),
-    Step("jlb_load", 3900, "run jlb_long", needs=PROGRAMS),
+    Step("jlb_load", 3900, "run jlb_long", needs=PROGRAMS, after=ALONE),
     long_tests("s3", 900, "tests/backup/test_s3.py tests/workflows/test_aws_s3.py"),
     long_tests("map_runs", 3600, "-n 0 -s tests/workflows/test_map_runs.py"),
     long_tests("aws_protocols", 1800, "tests/workflows/test_aws_protocols.py"),
     long_tests("store_kills", 3000, "tests/faults/test_kills.py tests/faults/test_locks.py"),
-    long_tests("large_console", 2400, "tests/console"),
+    long_tests("large_console", 2400, "tests/console", ALONE),
     long_tests("partition", 600, "tests/faults/test_partition.py"),
     long_tests("new_route", 300, "-n 0 tests/faults/test_gray.py"),
     long_tests("zones", 1200, "tests/store/test_placement.py"),
@@ -149,6 +149,7 @@ LONG_STEPS = (
     long_tests("tools", 600, "tests/store tests/proxy/test_monitoring.py --ignore tests/store/test_placement.py"),
     long_tests("portable", 900, "tests/install/test_portable.py"),
     long_tests("products", 1500, "conformance/products"),
+    Step("patroni", 1200, "run on_patroni", needs=PROGRAMS),
 )
 
 

@@ -125,12 +125,19 @@ class Selection(unittest.TestCase):
     def test_long_steps_that_never_passed_come_first_and_then_the_oldest(self) -> None:
         recent, old, never = LONG_STEPS[:3]
         passes = {recent.name: rotation.Pass("b", "2027-01-02T00:00Z", 5), old.name: rotation.Pass("a", "2026-12-31T00:00Z", 5)}
-        self.assertEqual(rotation.in_order([recent, old, never], passes), [never, old, recent])
+        self.assertEqual(rotation.due([recent, old, never], passes, float("inf")), [never, old, recent])
+
+    def test_fresh_steps_that_compute_keep_no_stale_step_from_its_turn(self) -> None:
+        stale = {"on_disk": "2026-01-01T00:00Z", "partition": "2026-01-02T00:00Z"}
+        passes = {step.name: rotation.Pass("a", stale.get(step.name, "2027-01-01T00:00Z"), 600) for step in LONG_STEPS}
+        self.assertEqual([step.name for step in rotation.due(LONG_STEPS, passes, 1200)], ["docs", "partition", "on_disk"])
 
     def test_each_file_with_long_tests_is_in_a_long_step(self) -> None:
         root = Path(__file__).resolve().parents[1]
-        named = {word for step in LONG_STEPS for word in step.command.split()} | set((root / ".ci/commands.sh").read_text().split())
-        files = [file.relative_to(root) for file in root.glob("tests/*/test_*.py") if "mark.long" in file.read_text()]
+        commands = [*(step.command for step in LONG_STEPS), *(root / ".ci/commands.sh").read_text().splitlines()]
+        named = {word for command in commands if "-m long" in command for word in command.partition("--ignore")[0].split()}
+        all_files = [*root.glob("tests/*/test_*.py"), *root.glob("conformance/*/test_*.py")]
+        files = [file.relative_to(root) for file in all_files if "mark.long" in file.read_text()]
         self.assertTrue(files)
         self.assertEqual([file for file in files if not {str(file), str(file.parent)} & named], [])
 
