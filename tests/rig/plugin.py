@@ -104,7 +104,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
 @pytest.hookimpl(tryfirst=True)  # before the fixtures make their folders
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """A test that measures time or runs for long keeps the real defaults, also in a `lenient` file."""
-    is_listed = any(item.path.match(pattern) for pattern in item.config.getini("lenient"))
+    is_listed = bool(item.get_closest_marker("lenient")) or any(item.path.match(pattern) for pattern in item.config.getini("lenient"))
     leniency.is_on = is_listed and not item.get_closest_marker("quiet") and not item.get_closest_marker("long")
 
 

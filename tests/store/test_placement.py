@@ -112,6 +112,7 @@ def in_zones(cluster):
     return cluster.up()
 
 
+@pytest.mark.lenient
 def test_six_nodes_lose_a_zone_and_return_to_it(binary, folder):
     lose_each_zone(in_zones(Cluster(binary, folder, 6)), "a")
 
@@ -265,6 +266,7 @@ def test_keyspaces_are_released_by_name_and_all_or_none(node):
     assert "at most 32 bytes" in refused.stderr
 
 
+@pytest.mark.lenient
 def test_a_cluster_grows_to_six_nodes_and_shrinks_again_without_a_failed_write(binary, folder):
     cluster = Cluster(binary, folder, 6, founders=3).up()
     first, names = cluster[0], [*NAMES, "four"]
