@@ -30,7 +30,7 @@ import rotation
 import selection
 import summary
 from running import Runner, in_lanes
-from steps import LONG_STEPS, STEPS, Step
+from steps import LONG_STEPS, STEPS, Lane, Step
 
 ROOT = Path(__file__).resolve().parents[1]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
@@ -109,7 +109,7 @@ def run_long_steps(runner: Runner, names: list[str], deadline: float) -> None:
         if outcome and outcome.passed and not outcome.failed:
             with runner.lock:
                 now = time.strftime("%Y-%m-%dT%H:%MZ", time.gmtime())
-                passes[step.name] = rotation.Pass(commit, now, round(outcome.wall_s), outcome.skipped)
+                passes[step.name] = rotation.Pass(commit, now, round(outcome.wall_s if step.lane is Lane.MAIN else outcome.cpu_s), outcome.skipped)
                 rotation.write(ROOT / LONG_PASSES, passes)
 
     in_lanes(due, run_and_record)

@@ -17,6 +17,7 @@ class Pass(NamedTuple):
     commit: str
     #: In UTC and ISO 8601, which sorts by time.
     time: str
+    #: Of a step that yields to others, the time on the processor.
     seconds: int
     skipped: int = 0
 

@@ -105,8 +105,9 @@ def long_tests(name: str, limit_s: int, arguments: str, after: tuple[Lane, ...] 
     return Step(name, limit_s, f"run end_to_end -m long {arguments}", needs=PROGRAMS, after=after)
 
 
-def computing(name: str, limit_s: int, command: str, needs: tuple[str, ...] = ()) -> Step:
-    return Step(name, limit_s, command, needs=needs, lane=Lane.COMPUTING)
+def computing(name: str, command: str, needs: tuple[str, ...] = ()) -> Step:
+    """It may get no processor for as long as other steps work, so its limit only ends a hang."""
+    return Step(name, 8 * 3600, command, needs=needs, lane=Lane.COMPUTING)
 
 
 #: For steps that judge times, or that would wait for cargo's lock on the build.
@@ -115,16 +116,16 @@ ALONE = (Lane.COMPUTING,)
 #: These run only when they, or `long`, are asked for.
 LONG_STEPS = (
     # Each of these four compiles a tree of dependencies for itself.
-    computing("docs", 5400, 'RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --release -q'),
-    computing("fuzz", 3600, "run fuzz"),
-    computing("load_generator", 1800, "run load_generator"),
+    computing("docs", 'RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --release -q'),
+    computing("fuzz", "run fuzz"),
+    computing("load_generator", "run load_generator"),
     Step("rust_etcd_client", 900, "run rust_etcd_client", needs=BUILD),
-    computing("proofs", 14400, "cargo test --release -p quorate-checker --features proofs --test all"),
-    computing("store_histories", 3600, "cargo test --release -p quorate-kv --features proofs --lib random"),
+    computing("proofs", "cargo test --release -p quorate-checker --features proofs --test all"),
+    computing("store_histories", "cargo test --release -p quorate-kv --features proofs --lib random"),
     long_tests("migrate_large", 1800, "-rP tests/backup/test_migration.py"),
     long_tests("workflow_kills", 3600, "-rP tests/workflows/test_kills.py"),
-    computing("cluster_seeds", 10800, "run simulate cluster --seeds 20000", needs=BUILD),
-    computing("herd_seeds", 5400, "run simulate herd --seeds 30000", needs=BUILD),
+    computing("cluster_seeds", "run simulate cluster --seeds 20000", needs=BUILD),
+    computing("herd_seeds", "run simulate herd --seeds 30000", needs=BUILD),
     long_tests("money", 3600, "-rP tests/workflows/test_money.py tests/workflows/test_failovers.py"),
     long_tests("proxy_upgrades", 600, "-n 0 -s tests/proxy/test_upgrades.py"),
     long_tests("proxy_faults", 600, "-n 0 -s tests/proxy/test_faults.py"),
