@@ -20,7 +20,7 @@ const NANOS: [(&str, u128); 5] = [
 /// The constants of one module, by name.
 type Constants<'f> = BTreeMap<String, &'f Expr>;
 
-/// A table for each crate. It has the constants that are described, and whose values follow from their own module.
+/// A table for each crate, with the constants that are described.
 pub fn tables() -> String {
     let mut crates: BTreeMap<String, Vec<[String; 3]>> = BTreeMap::new();
     for (module, file) in modules_with(&["_MAX"]) {
@@ -30,14 +30,16 @@ pub fn tables() -> String {
             Constants::from_iter(constants.clone().map(|constant| (constant.ident.to_string(), &*constant.expr)));
         for constant in constants.filter(|constant| constant.ident.to_string().contains("_MAX")) {
             let name = constant.ident.to_string();
-            let Some((value, about)) = evaluate(&constant.expr, &values, 0).zip(doc(&constant.attrs)) else { continue };
+            let Some(about) = doc(&constant.attrs) else { continue };
             let is_time = matches!(&*constant.ty, syn::Type::Path(kind) if kind.path.is_ident("Duration"));
-            let value = if is_time {
-                time(value)
-            } else if name.contains("BYTES") {
-                size(value)
-            } else {
-                value.to_string()
+            let has = |unit| name.split('_').any(|word| word == unit);
+            let value = match evaluate(&constant.expr, &values, 0) {
+                None => "follows from others".to_owned(),
+                Some(value) if is_time => time(value),
+                Some(value) if has("MS") => time(value * 1_000_000),
+                Some(value) if has("S") && !has("PER") => time(value * 1_000_000_000),
+                Some(value) if has("BYTES") => size(value),
+                Some(value) => value.to_string(),
             };
             let (package, within) = module.split_once('/').unwrap_or((&module, ""));
             let place = quoted(format!("{within}::{name}").trim_start_matches(':'));
