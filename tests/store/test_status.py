@@ -76,6 +76,12 @@ def test_one_node_tells_the_status_of_all_also_without_a_majority(cluster):
     status = get(first, "status")
     assert (status["system_answered"], status["chains"][0]["condition"]) == ([1], "waiting")
     until("it knows that it does not serve", lambda: get(first, "status")["nodes"][0]["problems"])
+    assert first.request("GET /v1/users").json()["code"] == "read_timed_out"
+
+
+def test_a_node_that_does_not_exist_has_one_code_everywhere(node):
+    answers = [node.request("GET /v1/backups?node=99"), node.request("POST /v1/chains/0/head", '{"node": 99}'), node.request("POST /v1/nodes/99/drain")]
+    assert [answer.json()["code"] for answer in answers] == ["no_such_node"] * 3
 
 
 def test_figures_and_sizes_are_those_of_all_nodes_and_wake_no_keyspace(cluster):

@@ -148,8 +148,8 @@ async fn each_openapi_example_is_answered_as_described() {
         let add = || (ask(address, request, "*/*", r#"{"name": "shop"}"#, whole).0 == 200).then_some(());
         crate::cluster::until("the role and the user of the examples exist", add);
     }
-    // In this order, each resource is created, then read, then deleted.
-    for method in ["put", "post", "get", "delete"] {
+    // In this order, each resource is created, changed, read, then deleted.
+    for method in ["put", "post", "patch", "get", "delete"] {
         for (path, requests) in paths {
             let Some(operation) = requests.get(method) else { continue };
             // These would lock the other examples out, or answer with bytes. `tests/auth`, `tests/backup` and `tests/events` send them.

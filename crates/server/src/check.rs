@@ -74,8 +74,8 @@ impl Report {
         report.warn_of_readable_secrets(config, path);
         if let Some(level @ ..LEVEL_OF_PREVIOUS_RELEASE) = config.feature_level_max {
             report.warnings.push(format!(
-                "`feature_level_max = {level}` keeps the way back to a release that cannot be in this cluster, and below 2, nodes of 0.2.0 \
-                 cannot forward requests to this one: write {LEVEL_OF_PREVIOUS_RELEASE} on all nodes, or take it out"
+                "`feature_level_max = {level}` is lower than any release in this cluster needs: write {LEVEL_OF_PREVIOUS_RELEASE} on all \
+                 nodes to keep the way back to 0.2.0, or take it out"
             ));
         }
         for url in &config.listen_metrics {

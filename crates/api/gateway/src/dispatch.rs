@@ -231,7 +231,7 @@ impl Services {
 
     async fn page(self, request: Request<Incoming>, websocket: Websocket) -> Response<Body> {
         let services = self.for_sender(&request);
-        if request.uri().path().starts_with("/v1/") {
+        if request.uri().path().starts_with("/v1/") || request.uri().path() == "/v1" {
             return v1::respond(&services, request).await;
         }
         if let Some(workflows) = self.workflows().filter(|_| step_functions::is_call(&request)) {

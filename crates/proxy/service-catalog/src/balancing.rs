@@ -40,7 +40,7 @@ words!(Policy {
 pub struct Queue {
     /// How many requests may wait. 0 is spillover: they are refused at once. Default: 1,024.
     pub length_max: u32,
-    /// How long a request may wait. Default: 5 s.
+    /// How long a request may wait. Default: `5s`.
     #[serde(with = "duration::stored")]
     #[schemars(with = "String")]
     pub wait_max: Duration,
@@ -67,11 +67,11 @@ impl Queue {
 pub struct Outliers {
     /// After how many errors in a row. 0 ejects nobody. Default: 5.
     pub errors: u32,
-    /// The time until an ejected target gets a trial request. It doubles with each trial. Default: 1 s.
+    /// The time until an ejected target gets a trial request. It doubles with each trial. Default: `1s`.
     #[serde(with = "duration::stored")]
     #[schemars(with = "String")]
     pub ejection: Duration,
-    /// The longest time between two trials, unless `ejection` is longer. Default: 3 s.
+    /// The longest time between two trials, unless `ejection` is longer. Default: `3s`.
     #[serde(with = "duration::stored")]
     #[schemars(with = "String")]
     pub ejection_max: Duration,

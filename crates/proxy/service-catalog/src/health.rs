@@ -124,7 +124,7 @@ words!(HealthKind { Http = "http", Tcp = "tcp", Grpc = "grpc" });
 pub struct Agent {
     /// Its port on the target's host.
     pub port: u16,
-    /// The time between two questions. Default: 2 s.
+    /// The time between two questions. Default: `2s`.
     #[serde(default = "agent_interval", with = "duration::stored")]
     #[schemars(with = "String")]
     pub interval: Duration,

@@ -10,27 +10,27 @@ use serde::{Deserialize, Serialize};
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Timeouts {
-    /// For a connection to a target, with its TLS handshake. Default: 5 s.
+    /// For a connection to a target, with its TLS handshake. Default: `5s`.
     #[serde(with = "duration::stored")]
     #[schemars(with = "String")]
     pub connect: Duration,
-    /// For a client's handshake, and for the head of its request. Default: 10 s.
+    /// For a client's handshake, and for the head of its request. Default: `10s`.
     #[serde(with = "duration::stored")]
     #[schemars(with = "String")]
     pub request_head: Duration,
-    /// For the head of the target's response. Default: 60 s.
+    /// For the head of the target's response. Default: `60s`.
     #[serde(with = "duration::stored")]
     #[schemars(with = "String")]
     pub response_head: Duration,
-    /// For a body that makes no progress. Default: 60 s.
+    /// For a body that makes no progress. Default: `60s`.
     #[serde(with = "duration::stored")]
     #[schemars(with = "String")]
     pub body: Duration,
-    /// For a connection between requests. Default: 60 s.
+    /// For a connection between requests. Default: `60s`.
     #[serde(with = "duration::stored")]
     #[schemars(with = "String")]
     pub idle: Duration,
-    /// For a WebSocket or TCP connection on which nothing is sent. Default: 1 h.
+    /// For a WebSocket or TCP connection on which nothing is sent. Default: `1h`.
     #[serde(with = "duration::stored")]
     #[schemars(with = "String")]
     pub tunnel: Duration,

@@ -6,6 +6,18 @@ use super::{call, get};
 use crate::support::start;
 
 #[tokio::test]
+async fn a_route_that_has_no_dry_run_does_nothing_when_it_is_asked_for_one() {
+    let server = start().await;
+    let txn =
+        async |query: &str| call(&server, &format!("POST /v1/txn?{query}"), &[], r#"{"then": ["put a 1"]}"#).await;
+    for query in ["dry_run=true", "dry_run", "other=1&dry_run=1"] {
+        txn(query).await.refuses(400, "no parameter `dry_run`");
+    }
+    assert_eq!(get(&server, "/v1/kv/a").await.status, 404);
+    assert_eq!(txn("dry_run=false&other=1").await.status, 200);
+}
+
+#[tokio::test]
 async fn a_write_with_a_condition_happens_only_while_it_holds() {
     let server = start().await;
     let put = async |condition: &str, value: &str| call(&server, "PUT /v1/kv/a", &[condition], value).await;

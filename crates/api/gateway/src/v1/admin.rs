@@ -1,6 +1,7 @@
 //! What all routes share that change nodes, chains and keyspaces: the `_system` log decides their commands.
 
 use quorate_control::swami::{Answer, Command, Refusal};
+use quorate_model::NodeId;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -34,6 +35,14 @@ pub(super) async fn reach_level(frontend: &Frontend, level: u32, feature: &str) 
     }
     let advice = "upgrade all nodes, and take `feature_level_max` out of their files";
     Err(Refused(Code::NotUpgraded, format!("{feature} from feature level {level} on: {advice}")))
+}
+
+/// Why a request about `node` has failed: as it says, unless the cluster has no such node.
+pub(super) async fn unless_unknown(frontend: &Frontend, node: NodeId, failure: Refused) -> Refused {
+    match frontend.topology.newest_state().await {
+        Ok(state) if !state.nodes.contains_key(&node) => refused(&Refusal::UnknownNode(node)),
+        _ => failure,
+    }
 }
 
 pub(super) fn unexpected_answer() -> Refused {

@@ -12,6 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
+use super::admin::unless_unknown;
 use super::content::{Raw, Reply, Served};
 use super::page;
 use super::parameter::{LIMIT, query};
@@ -153,8 +154,13 @@ async fn list(services: &Services, head: &Head) -> Served<BackupList> {
     };
     let Some(node) = node else { return Ok(Reply::of(&BackupList::default())) };
     let question = OwnBackups { before: query.get("before").map(|name| text(name)), limit: limit + 1 };
-    let listed = ask(services, NodeId(node), question, LISTING_MAX).await;
-    let mut list = listed.map_err(|why| Refused::unavailable(format!("node {node} cannot list its backups: {why}")))?;
+    let mut list = match ask(services, NodeId(node), question, LISTING_MAX).await {
+        Ok(list) => list,
+        Err(why) => {
+            let failure = Refused::unavailable(format!("node {node} cannot list its backups: {why}"));
+            return Err(unless_unknown(services.frontend(), NodeId(node), failure).await);
+        }
+    };
     list.node = Some(node);
     if list.backups.len() > limit {
         list.backups.truncate(limit);

@@ -6,13 +6,14 @@ use quorate_model::{Feature, NodeId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::admin::{Decided, execute, reach_level};
+use super::admin::{Decided, execute, reach_level, unless_unknown};
 use super::content::{Reply, Served};
 use super::parameter::{Parameter, in_path};
 use super::permission::Needs;
 use super::request::number;
 use super::route::routes;
 use crate::known::chains::{ChainList, known};
+use crate::refusal::{Code, Refused};
 use quorate_control::auth::Resource;
 
 /// The path of the list.
@@ -96,5 +97,8 @@ async fn set_copies(frontend: &Frontend, chain: u32, Copies { least }: Copies) -
 }
 
 async fn lead(frontend: &Frontend, chain: u32, NewHead { node }: NewHead) -> Served<Decided> {
-    execute(frontend, Command::Lead { chain, node: NodeId(node) }).await
+    match execute(frontend, Command::Lead { chain, node: NodeId(node) }).await {
+        Err(failure @ Refused(Code::Conflict, _)) => Err(unless_unknown(frontend, NodeId(node), failure).await),
+        answer => answer,
+    }
 }

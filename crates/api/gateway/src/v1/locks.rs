@@ -92,7 +92,7 @@ routes! {
         waits: Waits::Always,
         parameters: &[LOCK],
         example: r#"{"duration_ms": 10000, "owner": "db1", "reason": "backup"}"#,
-        statuses: &[(409, "The time to wait is over, and somebody else has it; or to wait for it would be a deadlock. `error` says which.")],
+        statuses: &[(409, "The time to wait is over, and somebody else has it; or to wait for it would be a deadlock. `code` says which.")],
     }
 
     /// Renew a lock.

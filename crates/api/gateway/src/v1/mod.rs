@@ -202,6 +202,10 @@ async fn serve(services: &Services, parameter: &str, head: &Head, body: Body) ->
     } else {
         answering.await
     };
+    let answered = answered.map_err(|refused| match refused {
+        Refused(Code::OutcomeUnknown, _) if head.method.is_safe() => quorate_frontend::Error::ReadTimedOut.into(),
+        refused => refused,
+    });
     answered.inspect_err(|Refused(code, why)| asked.on_refusal(code.status(), why)).unwrap_or_else(Refused::response)
 }
 
@@ -221,6 +225,14 @@ async fn answer(services: &Services, parameter: &str, head: &Head, mut body: Bod
         let why =
             format!("`{FENCE}` is for writes under `/v1/kv` and `/v1/txn`: this would be done though the lock is lost");
         return Err(Refused::bad_request(why));
+    }
+    // Other parameters that a route does not know may do no harm, and programs written for earlier releases may send them.
+    let is_dry = |pair: &str| pair.split('=').next() == Some("dry_run") && pair != "dry_run=false";
+    if !head.method.is_safe()
+        && head.uri.query().is_some_and(|query| query.split('&').any(is_dry))
+        && !head.route.names(Position::Query).any(|known| known == "dry_run")
+    {
+        return Err(Refused::bad_request("there is no parameter `dry_run` here: this would really be done"));
     }
     (head.route.run)(services, parameter, head, body).await
 }

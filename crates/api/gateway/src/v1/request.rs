@@ -47,7 +47,9 @@ impl Deref for Head {
 
 /// The number of a node or a keyspace in a path.
 pub(super) fn number(parameter: &str) -> Result<u32, Refused> {
-    parameter.parse().map_err(|_| Refused::not_found(format!("`{parameter}` is no number of a node or a keyspace")))
+    let why =
+        || format!("`{parameter}` is no number of a node or a keyspace: `/v1/nodes` and `/v1/chains` list the numbers");
+    parameter.parse().map_err(|_| Refused::not_found(why()))
 }
 
 /// The bytes of a percent-encoded part of a URL.

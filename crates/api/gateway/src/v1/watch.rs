@@ -207,7 +207,8 @@ async fn watch(services: &Services, head: &Head) -> Served<EventStream> {
     if let Some(after) = after
         && let Some(now) = present_if_behind(services, &spec.routed_span(), after).await?
     {
-        return Ok(compacted(now).into());
+        let what = format!("the keyspace is only at revision {}, so another one has counted {}", now.0, after.0);
+        return Ok(json_response(StatusCode::GONE, &start_again(&what, now)).into());
     }
     let start = after.map(|after| Revision(after.0.saturating_add(1)));
     let mut watcher = Watcher::open(services, WatchSpec { start, prev_kv, ..spec }).await?;
@@ -339,10 +340,12 @@ fn error(ended: Result<WatchAnswer, Refused>) -> String {
     format!("event: error\ndata: {body}\n\n")
 }
 
-fn gone(Revision(revision): Revision) -> Value {
-    let why = format!(
-        "what happened before revision {revision} is forgotten: read the keys again (`GET /v1/kv?prefix=...`), then watch after the revision \
-         of that answer"
-    );
+fn gone(revision: Revision) -> Value {
+    start_again(&format!("what happened before revision {} is forgotten", revision.0), revision)
+}
+
+fn start_again(what: &str, Revision(revision): Revision) -> Value {
+    let why =
+        format!("{what}: read the keys again (`GET /v1/kv?prefix=...`), then watch after the revision of that answer");
     Refused(Code::Compacted, why).json_with(serde_json::json!({ "compacted": revision }))
 }

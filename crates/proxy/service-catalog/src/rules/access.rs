@@ -178,7 +178,7 @@ pub struct BasicAuth {
     /// The name under which a browser keeps the password. Default: `restricted`.
     #[serde(skip_serializing_if = "is_default")]
     pub realm: Option<String>,
-    /// Each user's [`PasswordHash`].
+    /// For each user, the hash of the password, as `htpasswd -B` prints it.
     #[serde(skip_serializing_if = "is_default")]
     pub users: BTreeMap<String, String>,
     /// An htpasswd file on the proxy's machine, instead of `users`.

@@ -25,7 +25,7 @@ pub struct WorkflowsConfig {
     #[serde(deserialize_with = "in_milliseconds")]
     #[schemars(with = "quorate_schema::Quantity")]
     pub stop_grace_ms: u64,
-    /// Over how many shards executions are spread at first, at most 64. Read when workflows are first used; later, [add
+    /// Over how many shards executions are spread at first; more than 64 count as 64. Read when workflows are first used; later, [add
     /// shards](../workflows/overview.md#add-shards) with a command. Default: one for each node.
     pub shards: Option<u32>,
     /// Origins that HTTP tasks may call, like `["https://api.example", "http://10.0.0.5:*"]`; `"*"` is any. Default: none; `quorate dev`:
