@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import time
 from collections.abc import Iterator
@@ -213,19 +214,24 @@ def test_a_node_limits_its_streams_and_frees_the_place_of_a_client_that_leaves(n
 
 @pytest.mark.long
 def test_a_reader_that_stalls_costs_nothing_and_then_gets_the_newest_state(node):
-    def take(number):
-        node.do(f"POST /v1/locks/jobs/{number:03}", {"duration_ms": 600_000, "owner": "x" * 15_000})
+    numbers = itertools.count()
 
-    def reads():
-        return node.metric("etcd_mvcc_range_total")
+    def take(owner):
+        node.do(f"POST /v1/locks/jobs/{next(numbers):03}", {"duration_ms": 600_000, "owner": owner})
 
-    for number in range(500):  # one answer is more than the sockets hold
-        take(number)
-    with node.open("GET /v1/stream?topics=locks&locks.limit=1000") as response:
-        before = reads()
-        for number in range(500, 504):
-            take(number)
+    def reads_during_three_changes():
+        before = node.metric("etcd_mvcc_range_total")
+        for _ in range(3):
+            take("x")
             time.sleep(1)
-        assert reads() - before <= 1
-        stream = Stream(response)
-        until("it has all", lambda: len(stream.next_of("locks")["locks"]) == 504)
+        return node.metric("etcd_mvcc_range_total") - before
+
+    for _ in range(60):  # nearly a full page, of which the sockets hold a few
+        take("x" * 15_000)
+    with node.open("GET /v1/stream?topics=locks&locks.limit=1000") as response:
+        until("the sockets are full", lambda: reads_during_three_changes() == 0, patience_s=60)
+        assert reads_during_three_changes() == 0
+        stream, taken, seen = Stream(response), next(numbers), [0]
+        while seen[-1] < taken:
+            seen.append(len(stream.next_of("locks")["locks"]))
+        assert seen[-1] - seen[-2] >= 6, "the states in between were skipped"
