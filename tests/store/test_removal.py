@@ -248,6 +248,7 @@ def test_a_removed_node_says_so_and_cannot_be_taken_back(cluster):
     first.quorate("node", "remove", last.number)
     until("it knows", lambda: "was removed from its cluster" in last.request("GET /readyz").text)
     assert "no leader" not in last.request("GET /readyz").text
-    until("it refuses", lambda: last.request("PUT /v1/kv/a", "1").json().get("code") == "node_removed")
+    refusal = until("it refuses", lambda: last.request("PUT /v1/kv/a", "1").json().get("code"))
+    assert refusal == "node_removed"
     assert attempt(last.binary, "--endpoints", f"{last.address},{first.address}", "put", "a", "1").returncode == 0
     assert "has to join as a new one" in first.attempt("node", "undrain", last.number).stderr
