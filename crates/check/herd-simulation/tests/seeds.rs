@@ -34,6 +34,12 @@ fn a_skipped_pivot_that_succeeds_after_a_redrive_may_park_its_execution() {
     assert!(flaw.is_none(), "{flaw:?}");
 }
 
+#[test]
+fn a_tick_that_comes_just_before_the_time_is_right_again_is_not_lost() {
+    let flaw = run(14_912, Settings::default()).flaw;
+    assert!(flaw.is_none(), "{flaw:?}");
+}
+
 /// Any change to the engine changes the histories, so this searches for a seed instead of naming one.
 fn assert_refuted(claim: Guarantee, mutant: Mutant) {
     let report = simulate(0..300, Settings { mutant: Some(mutant), claim: Some(claim), ..Settings::default() });

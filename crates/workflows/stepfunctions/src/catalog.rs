@@ -22,6 +22,8 @@
 //!
 //! Rejected: one document for a machine with all its versions and aliases, because each start would read and parse them all.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use quorate_herd::Document;
 use quorate_states_language::time::Millis;
@@ -136,6 +138,9 @@ pub struct Due {
     /// When the tick was computed, by the clock of the node that did it. 0 if an earlier release did.
     #[serde(default)]
     pub computed: Millis,
+    /// When ticks were last skipped: from the tick before them to the time at which that was done.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<Range<Millis>>,
 }
 
 /// An activity.

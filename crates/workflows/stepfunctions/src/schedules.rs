@@ -8,8 +8,9 @@
 //! them are skipped. Rejected: starting all of them, which floods the workers just when the cluster has come back.
 //!
 //! A node whose clock is ahead leaves a next tick that is too far away. So each tick says when it was computed, and the node that leads
-//! computes it again if that time has not come yet.
+//! computes it again if that time has not come yet. Such a node also sees an outage that never was, so what it skipped is made up for.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use chrono::DateTime;
@@ -83,10 +84,10 @@ impl Api {
                     if old.value.times == times {
                         schedule.due = old.value.due.min(Some(first)); // a tick that is due now is not lost
                     }
-                    write(&machine_arn, name, old.value.due, &schedule, now, &mut change);
+                    write(&machine_arn, name, old.value.due, &schedule, now, None, &mut change);
                 }
                 None if schedules.len() >= SCHEDULES_MAX => return Err(Exception::quota("schedules", SCHEDULES_MAX)),
-                None => write(&machine_arn, name, None, &schedule, now, &mut change),
+                None => write(&machine_arn, name, None, &schedule, now, None, &mut change),
             }
             if self.commit_to(&machine, change).await? {
                 return answer(json!({"nextDate": schedule.due.map(date)}));
@@ -156,17 +157,18 @@ impl Api {
         Ok(Duration::MAX)
     }
 
-    async fn correct(&self, Due { at, machine_arn, name, .. }: &Due, now: Millis) -> Result<(), Exception> {
+    async fn correct(&self, Due { at, machine_arn, name, skipped, .. }: &Due, now: Millis) -> Result<(), Exception> {
         let stored = self.read::<Schedule>(&key::schedule(machine_arn, name)).await?;
         let Some(mut stored) = stored.filter(|stored| stored.value.due == Some(*at)) else { return Ok(()) };
-        let next = self.next_tick(&stored.value.times, now).await?;
+        let after = skipped.as_ref().filter(|skipped| skipped.contains(&now)).map_or(now, |skipped| skipped.start);
+        let next = self.next_tick(&stored.value.times, after).await?;
         stored.value.due = Some(next.map_or(*at, |next| next.min(*at)));
         let mut change = Change::after(&stored);
-        write(machine_arn, name, Some(*at), &stored.value, now, &mut change);
+        write(machine_arn, name, Some(*at), &stored.value, now, None, &mut change);
         self.commit(change).await.map(drop)
     }
 
-    pub(crate) async fn fire(&self, Due { at, machine_arn, name, .. }: &Due) -> Result<(), Exception> {
+    pub(crate) async fn fire(&self, Due { at, machine_arn, name, skipped, .. }: &Due) -> Result<(), Exception> {
         let stored = self.read::<Schedule>(&key::schedule(machine_arn, name)).await?;
         let Some(mut stored) = stored.filter(|stored| stored.value.due == Some(*at)) else { return Ok(()) };
         let execution_name = format!("{name}-{}", time::text(*at).replace(".000", "").replace(['-', ':'], ""));
@@ -187,8 +189,9 @@ impl Api {
         let now = self.herd.time.now().max(*at);
         let after = now.saturating_sub(CATCH_UP_MILLIS_MAX).max(*at);
         stored.value.due = self.next_tick(&stored.value.times, after).await?.ok();
+        let skipped = if after > *at { Some(*at..now) } else { skipped.clone() };
         let mut change = Change::after(&stored);
-        write(machine_arn, name, Some(*at), &stored.value, now, &mut change);
+        write(machine_arn, name, Some(*at), &stored.value, now, skipped, &mut change);
         self.commit(change).await.map(drop)
     }
 
@@ -227,6 +230,7 @@ fn write(
     was_due: Option<Millis>,
     schedule: &Schedule,
     now: Millis,
+    skipped: Option<Range<Millis>>,
     change: &mut Change,
 ) {
     change.put(key::schedule(machine_arn, name), schedule);
@@ -236,7 +240,7 @@ fn write(
     if let Some(at) = schedule.due {
         change.put(
             key::due(at, machine_arn, name),
-            &Due { at, machine_arn: machine_arn.to_owned(), name: name.to_owned(), computed: now },
+            &Due { at, machine_arn: machine_arn.to_owned(), name: name.to_owned(), computed: now, skipped },
         );
     }
 }

@@ -243,6 +243,24 @@ async fn a_schedule_goes_on_after_a_node_with_a_wrong_clock_has_fired_it() {
 }
 
 #[tokio::test]
+async fn ticks_that_a_wrong_clock_has_skipped_start_when_the_schedule_is_corrected() {
+    let cluster = Arc::<MemoryCluster>::default();
+    let (right, ahead) = (node(&cluster), node(&cluster));
+    cluster.set_clock(0);
+    create(&right, "STANDARD").await;
+    must(&right, "PutSchedule", json!({"name": "s", "stateMachineArn": MACHINE, "everySeconds": 60})).await;
+    cluster.shift_wall_clock(86_400);
+    while ahead.fire_schedules().await == Ok(Duration::ZERO) {}
+    cluster.shift_wall_clock(0);
+    cluster.set_clock(200);
+    right.correct_schedules(&tokio::sync::Mutex::default()).await.expect("the store answers");
+    while right.fire_schedules().await == Ok(Duration::ZERO) {}
+    let mut today = execution_names(&right).await;
+    today.retain(|name| name.starts_with("s-20270115"));
+    assert_eq!(today, ["s-20270115T080100Z", "s-20270115T080200Z", "s-20270115T080300Z"]);
+}
+
+#[tokio::test]
 async fn a_schedule_is_corrected_also_if_the_clock_came_back_while_a_tick_fired() {
     let cluster = Arc::new(MemoryCluster::default());
     cluster.set_clock(0);
