@@ -10,14 +10,14 @@ from .load import Traffic, serve
 from .network import SERVICE, until
 
 
-@pytest.fixture(scope="session")
-def old():
+@pytest.fixture(scope="session", params=["dbda395", "943fda6"])
+def old(request):
     """Built before the lab is open, in which cargo could fetch nothing."""
-    return release("943fda6")
+    return release(request.param)
 
 
 @pytest.mark.long
-def test_no_connection_breaks_while_a_fleet_of_943fda6_is_upgraded(old, lab):
+def test_no_connection_breaks_while_a_fleet_of_an_earlier_release_is_upgraded(old, lab):
     paths = ("generic-xdp", "native-xdp", "user-space")
     hosts = [lab.prepare("host-agent", f"--path {path} --serve {SERVICE}:80") for path in paths]
     trackers = [lab.prepare("tracker") for _ in range(3)]
