@@ -3,6 +3,7 @@
 mod bursts;
 mod outages;
 mod relays;
+mod successors;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -280,21 +281,6 @@ fn a_node_without_the_clusters_feature_level_is_refused() {
         assert!(refusal(address, &old).await.contains("start a newer release there"));
         let (_, kind, _) = shake_hands(address, &of_level(LEVEL_MAX)).await;
         assert_eq!((kind, levels.common([NodeId(2)])), (2, LEVEL_MAX));
-    });
-}
-
-#[test]
-fn a_node_that_restarts_replaces_its_old_link() {
-    run(async {
-        let (listener, address) = listen().await;
-        let config = config(1, &[address, address]);
-        let _one = Links::start(config, listener, Arc::new(Notify::new()));
-        let hello = hello_of(2);
-        let (mut old, kind, _) = shake_hands(address, &hello).await;
-        assert_eq!(kind, 2);
-        let (_new, kind, _) = shake_hands(address, &hello).await;
-        assert_eq!(kind, 2);
-        assert_eq!(old.read(&mut [0; 16]).await.expect("it was closed in order"), 0);
     });
 }
 

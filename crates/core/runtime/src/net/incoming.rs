@@ -43,14 +43,14 @@ const KEPT_READ_BYTES_MAX: usize = 2 * READ_BYTES;
 /// pings, so that a node that restarts is not refused for long.
 const ALIVE_TIMEOUT: Duration = Duration::from_millis(3 * PING_EVERY.as_millis() as u64);
 
-/// The connections that are up.
-type Connections = Mutex<BTreeMap<LaneId, Arc<Connection>>>;
+/// The connections that are up, the oldest of a lane first.
+type Connections = Mutex<BTreeMap<LaneId, Vec<Arc<Connection>>>>;
 
 struct Connection {
     /// The epoch of the process at the other end.
     epoch: u64,
     pinged_at: Mutex<Instant>,
-    /// Notified when a newer connection of the same process takes the place of this one.
+    /// Notified when two newer connections of the same lane are up.
     replaced: Notify,
 }
 
@@ -176,8 +176,11 @@ async fn serve<M: Wire + Send + 'static>(
         count_link_change(common.metrics_of(from.lane), &is_up, false);
     }
     let mut connections = connections.lock().unwrap_or_else(PoisonError::into_inner);
-    if connections.get(&from).is_some_and(|current| Arc::ptr_eq(current, &connection)) {
-        connections.remove(&from);
+    if let Some(of_lane) = connections.get_mut(&from) {
+        of_lane.retain(|other| !Arc::ptr_eq(other, &connection));
+        if of_lane.is_empty() {
+            connections.remove(&from);
+        }
     }
     Ok(())
 }
@@ -239,7 +242,7 @@ fn on_relayed_hello<M>(
     admit(common, connections, hello, check_known)
 }
 
-/// Checks a hello, and registers its connection. That replaces an older connection of the same process for the same lane.
+/// Checks a hello, and registers its connection. The one before it serves until its dialer closes it, or falls silent.
 fn admit<M>(
     common: &Common<M>,
     connections: &Connections,
@@ -268,17 +271,18 @@ fn admit<M>(
         return Ok((from, connection)); // the other node may have many, and nothing is decided by them
     }
     let mut connections = connections.lock().unwrap_or_else(PoisonError::into_inner);
-    let is_duplicate = |(id, other): (&LaneId, &Arc<Connection>)| {
-        id.node == hello.node && other.epoch != hello.epoch && other.is_alive()
+    let is_duplicate = |(id, others): (&LaneId, &Vec<Arc<Connection>>)| {
+        id.node == hello.node && others.iter().any(|other| other.epoch != hello.epoch && other.is_alive())
     };
     if connections.iter().any(is_duplicate) {
         return Err(HelloError::DuplicateNode(hello.node));
     }
     common.address_book.set_advertised(hello.node, hello.address);
-    // Greetings need no order, so their old connection serves until its dialer closes it.
-    if let Some(older) = connections.insert(from, Arc::clone(&connection)).filter(|_| from.lane != Lane::Mesh) {
-        older.replaced.notify_one();
+    let of_lane = connections.entry(from).or_default();
+    if of_lane.len() > 1 {
+        of_lane.remove(0).replaced.notify_one();
     }
+    of_lane.push(Arc::clone(&connection));
     Ok((from, connection))
 }
 

@@ -180,8 +180,7 @@ impl<M> Target<'_, M> {
         Ok((Opened { stream, ..opened }, buffer))
     }
 
-    /// Writes the queue to a connection until that breaks, or until a successor is open. The old connection carries messages during the new
-    /// handshake, so they wait only for the answer to the hello.
+    /// Writes the queue to a connection until that breaks, or until a successor is ready.
     async fn carry(&self, opened: Opened, received: BytesMut, queue: &SendQueue) -> Option<Opened> {
         let Opened { stream, mut settings, route, .. } = opened;
         let LaneId { node, shard, lane } = self.to;
@@ -231,13 +230,9 @@ impl<M> Target<'_, M> {
         None
     }
 
-    /// A hello waits for the peer's busiest thread, and the mesh would blame the link for that. So its old connection serves until the
-    /// new one is welcome. On the other lanes, the hello ends the old connection.
+    /// A hello waits for the peer's busiest thread, which has all the handshakes. So the old connection serves until the new one is welcome.
     async fn open_successor(&self) -> Result<Opened, HelloError> {
-        if self.to.lane != Lane::Mesh {
-            return self.open(self.route()).await;
-        }
-        let (opened, buffer) = self.connect(Route::Direct, None).await?;
+        let (opened, buffer) = self.connect(self.route(), None).await?;
         Ok(Opened { welcomed: Some(buffer), ..opened })
     }
 
