@@ -18,7 +18,7 @@ def test_no_request_fails_and_no_write_is_lost(binary, folder):
 
 
 def test_a_node_of_an_earlier_release_is_told_how_to_upgrade(binary, folder):
-    first, second, last = cluster = Cluster(release("943fda6"), folder).up()
+    first, second, last = Cluster(release("943fda6"), folder).up()
     first.insist("put", "a", 1)
     last.stop()
     last.binary = binary
