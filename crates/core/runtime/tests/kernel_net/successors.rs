@@ -39,7 +39,8 @@ async fn answers_a_ping(stream: &mut TcpStream) -> bool {
 #[test]
 fn messages_do_not_wait_for_the_welcome_of_a_connection_with_new_settings() {
     run(async {
-        let ((first, a), (second, b)) = (listen().await, listen().await);
+        let (first, a) = listen().await;
+        let (second, b) = listen().await;
         let config = config(1, &[a, b]);
         let security = config.security.clone();
         let mut one = Links::start(config, first, Arc::new(Notify::new()));
