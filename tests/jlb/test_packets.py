@@ -62,6 +62,11 @@ class Fleet:
     def datagrams(self, family: int = socket.AF_INET) -> socket.socket:
         return datagrams(self.lab, family)
 
+    def sightings(self, own: socket.socket) -> list[Any]:
+        """Of this socket's flow. The command also shows that of the other transport, if its client has the same port."""
+        transport = "/tcp" if own.type == socket.SOCK_STREAM else "/udp"
+        return [it for it in self.lab.quorate(f"jlb flow {CLIENT}:{own.getsockname()[1]}")["sightings"] if it["service"].endswith(transport)]
+
     def dropped(self, machine: Machine, why: str) -> int:
         return int(self.lab.reports()[machine.address]["dropped"].get(why, 0))
 
@@ -88,7 +93,13 @@ def test_connections_keep_their_hosts_over_every_path_in_both_families(lab, flee
 
 def test_the_flow_command_names_the_host_and_the_tracker(lab, fleet):
     connection, host = fleet.connect()
-    seen = {it["role"]: it for it in lab.quorate(f"jlb flow {CLIENT}:{connection.getsockname()[1]}")["sightings"]}
+    same_port = lab.client.socket(kind=socket.SOCK_DGRAM)
+    same_port.bind(connection.getsockname())
+    same_port.connect((SERVICE, 80))
+    same_port.settimeout(1)
+    other = host_of(same_port)
+    assert {it["host"] for it in fleet.sightings(same_port)} == {f"10.90.{other}.2"}
+    seen = {it["role"]: it for it in fleet.sightings(connection)}
     assert {it["host"] for it in seen.values()} == {f"10.90.{host}.2"} and seen["host"]["decided_by"] == seen["secondary"]["machine"], seen
     assert abs(seen["host"]["since_ms"] / 1000 - time.time()) < PATIENCE_S and {"ingress", "primary"} < set(seen), seen
 
@@ -213,7 +224,7 @@ def test_a_host_that_was_taken_for_dead_gets_back_the_flows_that_no_other_has(la
         lab.settle()
         echoes(connection, 10_000)
         assert host_of(moving) == other
-        sightings = lab.quorate(f"jlb flow {CLIENT}:{moving.getsockname()[1]}")["sightings"]
+        sightings = fleet.sightings(moving)
         assert {it["host"] for it in sightings} == {f"10.90.{other}.2"}, sightings
 
 
