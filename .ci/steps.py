@@ -135,7 +135,7 @@ LONG_STEPS = (
     long_tests("map_runs", 3600, "-n 0 -s tests/workflows/test_map_runs.py"),
     long_tests("aws_protocols", 1800, "tests/workflows/test_aws_protocols.py"),
     long_tests("store_kills", 3000, "tests/faults/test_kills.py tests/faults/test_locks.py"),
-    long_tests("large_console", 2400, "tests/console", ALONE),
+    long_tests("large_console", 2400, "-n 0 tests/console", ALONE),
     long_tests("partition", 600, "tests/faults/test_partition.py"),
     long_tests("new_route", 300, "-n 0 tests/faults/test_gray.py"),
     long_tests("zones", 1200, "tests/store/test_placement.py"),
