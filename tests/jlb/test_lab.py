@@ -1,7 +1,7 @@
 """What must hold in the trial of `trial.py`, in which machines of a fleet die and a flood of SYNs follows.
 
 In the small run the load is light, and nothing that depends on speed is judged. `cargo xtask lab jlb` starts the full one, and prints its figures.
-`--seed` chooses which machines die. `bench/jlb/flood.py` measures how much the flood slows the connections.
+`--seed` chooses which machines die. `bench/jlb/flood.py` measures how fast the flood is, and how much it slows the connections.
 """
 
 import json
@@ -19,8 +19,9 @@ def trial(request, binary, module_folder, bird):
     seed, path = request.config.getoption("seed"), request.config.getoption("path")
     seed = random.randrange(1000) if seed is None else seed
     print(f"\nseed {seed}")
+    rate = request.config.getoption("new_per_second") or request.param.new_per_second
     with lab_or_skip(binary) as lab:
-        trial = Trial(lab, request.param, path)
+        trial = Trial(lab, request.param._replace(new_per_second=rate), path)
         trial.cause_faults(random.Random(seed))
         if path != "user-space":
             trial.flood()
@@ -71,7 +72,7 @@ def test_all_connections_survive_the_flood(flooded):
 
 @at_both_sizes
 def test_the_ingress_counts_the_syns_as_dropped(flooded):
-    assert flooded.dropped > (0.99 * flooded.syns if flooded.size == FULL else 0)
+    assert flooded.dropped > (0.99 * flooded.syns if flooded.size.syns_per_second == FULL.syns_per_second else 0)
 
 
 @at_full_size
@@ -95,8 +96,3 @@ def test_no_new_connection_stalls_unless_it_began_as_the_ingress_died(trial):
     new = trial.phases["faults"]["new"]
     first, last = new["stalls_began"]
     assert not new["over_300_ms"] or (trial.began - 0.1 < first and last < trial.died)
-
-
-@at_full_size
-def test_a_million_syns_came_in_a_second(flooded):
-    assert flooded.syns_per_second >= 1_000_000
