@@ -1,6 +1,7 @@
 """What must hold in the trial of `trial.py`, in which machines of a fleet die and a flood of SYNs follows.
 
-In the small run the load is light, and nothing that depends on speed is judged. `cargo xtask lab jlb` starts the full one, and prints its figures.
+Times are judged in a small run on a quiet machine, where they follow from the protocol's timers. In the full run they follow from the speed of
+the cores, since a recall takes a round trip for 20 flows. `cargo xtask lab jlb` starts that one, and prints its figures.
 `--seed` chooses which machines die. `bench/jlb/flood.py` measures how fast the flood is, and how much it slows the connections.
 """
 
@@ -40,9 +41,9 @@ def flooded(trial):
     return trial
 
 
-AT_FULL_SIZE = pytest.param(FULL, id="full", marks=[pytest.mark.long, pytest.mark.quiet])
-at_both_sizes = pytest.mark.parametrize("trial", [pytest.param(SMALL, id="small"), AT_FULL_SIZE], indirect=True)
-at_full_size = pytest.mark.parametrize("trial", [AT_FULL_SIZE], indirect=True)
+ALONE = [pytest.mark.long, pytest.mark.quiet]
+at_both_sizes = pytest.mark.parametrize("trial", [pytest.param(SMALL, id="small"), pytest.param(FULL, id="full", marks=ALONE)], indirect=True)
+timed = pytest.mark.parametrize("trial", [pytest.param(SMALL, id="timed", marks=ALONE)], indirect=True)
 
 
 @at_both_sizes
@@ -75,22 +76,22 @@ def test_the_ingress_counts_the_syns_as_dropped(flooded):
     assert flooded.dropped > (0.99 * flooded.syns if flooded.size.syns_per_second == FULL.syns_per_second else 0)
 
 
-@at_full_size
+@timed
 def test_the_route_of_the_killed_ingress_went_within_200_ms(trial):
     assert trial.withdrawn_after_s <= 0.2
 
 
-@at_full_size
+@timed
 def test_the_faults_came_within_2_s(trial):
     assert trial.took_s <= 2
 
 
-@at_full_size
+@timed
 def test_no_lasting_connection_stalls_for_300_ms(trial):
     assert trial.phases["faults"]["lasting"]["over_300_ms"] == 0
 
 
-@at_full_size
+@timed
 def test_no_new_connection_stalls_unless_it_began_as_the_ingress_died(trial):
     """A SYN that is inside the ingress when it dies is lost, and TCP sends it again after a second."""
     new = trial.phases["faults"]["new"]
