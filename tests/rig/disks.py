@@ -10,7 +10,7 @@ from pathlib import Path
 
 from .process import attempt, run
 
-#: The image is sparse, so only the blocks of files take memory.
+#: The image is sparse, so only written blocks take space.
 DISK_BYTES = 2 << 30
 #: To fill a disk in memory takes that much memory.
 MEMORY_DISK_BYTES = 256 << 20
@@ -24,25 +24,22 @@ def can_be_slow() -> bool:
 
 
 class Disk:
-    """A context manager that mounts a new disk at `folder`.
-
-    Its image is in memory. On the machine's disk, the syncs of all nodes would hang whenever one of them copies a keyspace.
-    """
+    """A context manager that mounts a new disk at `folder`."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder = folder
+        self.folder, self.image = folder, folder.with_suffix(".image")
 
     def __enter__(self) -> Disk:  # noqa: PYI034
         self.folder.mkdir(parents=True)
-        with open(os.memfd_create("disk"), "wb") as image:  # the loop device keeps it until the disk is unmounted
+        with self.image.open("wb") as image:
             image.truncate(DISK_BYTES)
-            path = f"/proc/{os.getpid()}/fd/{image.fileno()}"
-            run("mkfs.ext4", "-q", "-F", "-m", "0", path)
-            run("mount", "--no-canonicalize", "-o", "loop,discard", path, self.folder)
+        run("mkfs.ext4", "-q", "-F", "-m", "0", self.image)
+        run("mount", "-o", "loop", self.image, self.folder)
         return self
 
     def __exit__(self, *_: object) -> None:
         attempt("umount", "-l", self.folder)
+        self.image.unlink()
 
     @contextlib.contextmanager
     def full(self) -> Iterator[None]:
@@ -77,12 +74,15 @@ class Disk:
 
 
 class MemoryDisk(Disk):
-    """A disk without a journal, whose syncs take no time. It cannot be throttled."""
+    """A disk whose syncs take no time, whatever else the machine writes. It cannot be throttled."""
 
     def __enter__(self) -> MemoryDisk:  # noqa: PYI034
         self.folder.mkdir(parents=True)
         run("mount", "-t", "tmpfs", "-o", f"size={MEMORY_DISK_BYTES}", "disk", self.folder)
         return self
+
+    def __exit__(self, *_: object) -> None:
+        attempt("umount", "-l", self.folder)
 
 
 class Syncs:
