@@ -231,10 +231,10 @@ package() {
         "${PYTEST[@]}" -m long tests/install/test_packages.py
 }
 
-# The lab at its full size, FRR, and upgrades from earlier releases. The lab's usual rate of new connections is more than two slow cores can open.
+# The lab at its full size, FRR, and an upgrade from an earlier release.
 jlb_long() {
     [[ -d /usr/lib/frr ]] || { apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq install -y --no-install-recommends frr; } &&
-        "${PYTEST[@]}" tests/jlb -n 0 -s -m long --new-per-second=500
+        "${PYTEST[@]}" -n 0 -s -m long tests/jlb
 }
 
 # Half an hour, which is the least that judges growth. `cargo xtask lab soak` runs for longer.

@@ -15,7 +15,6 @@ from .network import PATHS, Lab, open_lab
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("jlb", "tests/jlb/test_lab.py")
     group.addoption("--path", default="native-xdp", choices=PATHS, help="how the machines forward packets")
-    group.addoption("--new-per-second", type=int, metavar="N", help="how many connections the clients open in a second while machines die")
     group.addoption("--json", action="store_true", help="print the seed and the figures of all phases as one line of JSON")
 
 

@@ -1,8 +1,7 @@
 """What must hold in the trial of `trial.py`, in which machines of a fleet die and a flood of SYNs follows.
 
-Times are judged in a small run on a quiet machine, where they follow from the protocol's timers. In the full run they follow from the speed of
-the cores, since a recall takes a round trip for 20 flows. `cargo xtask lab jlb` starts that one, and prints its figures.
-`--seed` chooses which machines die. `bench/jlb/flood.py` measures how fast the flood is, and how much it slows the connections.
+In the small run the load is light, and nothing that depends on speed is judged. `cargo xtask lab jlb` starts the full one, and prints its figures.
+`--seed` chooses which machines die. `bench/jlb/flood.py` measures how much the flood slows the connections.
 """
 
 import json
@@ -20,9 +19,8 @@ def trial(request, binary, module_folder, bird):
     seed, path = request.config.getoption("seed"), request.config.getoption("path")
     seed = random.randrange(1000) if seed is None else seed
     print(f"\nseed {seed}")
-    rate = request.config.getoption("new_per_second") or request.param.new_per_second
     with lab_or_skip(binary) as lab:
-        trial = Trial(lab, request.param._replace(new_per_second=rate), path)
+        trial = Trial(lab, request.param, path)
         trial.cause_faults(random.Random(seed))
         if path != "user-space":
             trial.flood()
@@ -41,9 +39,9 @@ def flooded(trial):
     return trial
 
 
-ALONE = [pytest.mark.long, pytest.mark.quiet]
-at_both_sizes = pytest.mark.parametrize("trial", [pytest.param(SMALL, id="small"), pytest.param(FULL, id="full", marks=ALONE)], indirect=True)
-timed = pytest.mark.parametrize("trial", [pytest.param(SMALL, id="timed", marks=ALONE)], indirect=True)
+AT_FULL_SIZE = pytest.param(FULL, id="full", marks=[pytest.mark.long, pytest.mark.quiet])
+at_both_sizes = pytest.mark.parametrize("trial", [pytest.param(SMALL, id="small"), AT_FULL_SIZE], indirect=True)
+at_full_size = pytest.mark.parametrize("trial", [AT_FULL_SIZE], indirect=True)
 
 
 @at_both_sizes
@@ -73,27 +71,32 @@ def test_all_connections_survive_the_flood(flooded):
 
 @at_both_sizes
 def test_the_ingress_counts_the_syns_as_dropped(flooded):
-    assert flooded.dropped > (0.99 * flooded.syns if flooded.size.syns_per_second == FULL.syns_per_second else 0)
+    assert flooded.dropped > (0.99 * flooded.syns if flooded.size == FULL else 0)
 
 
-@timed
+@at_full_size
 def test_the_route_of_the_killed_ingress_went_within_200_ms(trial):
     assert trial.withdrawn_after_s <= 0.2
 
 
-@timed
+@at_full_size
 def test_the_faults_came_within_2_s(trial):
     assert trial.took_s <= 2
 
 
-@timed
+@at_full_size
 def test_no_lasting_connection_stalls_for_300_ms(trial):
     assert trial.phases["faults"]["lasting"]["over_300_ms"] == 0
 
 
-@timed
+@at_full_size
 def test_no_new_connection_stalls_unless_it_began_as_the_ingress_died(trial):
     """A SYN that is inside the ingress when it dies is lost, and TCP sends it again after a second."""
     new = trial.phases["faults"]["new"]
     first, last = new["stalls_began"]
     assert not new["over_300_ms"] or (trial.began - 0.1 < first and last < trial.died)
+
+
+@at_full_size
+def test_a_million_syns_came_in_a_second(flooded):
+    assert flooded.syns_per_second >= 1_000_000

@@ -103,9 +103,9 @@ fn soak(root: &Path, hours: f64, seed: u64, previous: Option<&Path>) -> anyhow::
 fn jlb(root: &Path, flags: &[String]) -> anyhow::Result<()> {
     cargo(root, "build", &["build", "--release"])?;
     let (small, others): (Vec<_>, Vec<_>) = flags.iter().partition(|flag| *flag == "--small");
-    let (marks, size) = if small.is_empty() { ("long", "full") } else { ("not long", "small") };
+    let marks = if small.is_empty() { "long" } else { "not long" };
     let mut lab = Command::new(root.join("tests/run"));
-    lab.args(["tests/jlb/test_lab.py", "-s", "-v", "-m", marks, "-k", size]).args(others);
+    lab.args(["tests/jlb/test_lab.py", "-s", "-v", "-m", marks]).args(others);
     Err(lab.current_dir(root).exec()).context("cannot run tests/run")
 }
 
