@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import json
-import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from pathlib import Path
 
 import psycopg2
 import pytest
@@ -240,15 +238,6 @@ def test_the_page_says_what_a_broken_batch_has_done_and_blames_no_worker_at_a_si
     expect(tab.row("pack")).to_contain_text("Not known")
 
 
-def busy_cores(span_s):
-    def idle_s():
-        return float(Path("/proc/uptime").read_text().split()[1])
-
-    before = idle_s()
-    time.sleep(span_s)
-    return os.cpu_count() - (idle_s() - before) / span_s
-
-
 @pytest.mark.long
 @pytest.mark.quiet
 def test_with_100000_executions_each_view_is_usable_within_a_second(cluster, visit):
@@ -270,7 +259,6 @@ def test_with_100000_executions_each_view_is_usable_within_a_second(cluster, vis
 
     seconds = {}
     tab = visit("about:blank")
-    until("the browser has started, and the nodes have written their checkpoints", lambda: busy_cores(3) < 0.6, 120)
     for query, is_there in (
         ("", "tbody >> text=job-"),
         ("machine=m0", "tbody >> text=job-"),
