@@ -200,6 +200,15 @@ load_generator() {
         CARGO_PROFILE_DEV_DEBUG=false cargo clippy -q $manifest --target-dir "$TARGET/fuzz" -- -D warnings
 }
 
+# Each crate compiles from the packages alone. The folder is new each time: cargo would take the sources that it has unpacked for an earlier run.
+crate_packages() {
+    local folder status=0
+    folder=$(mktemp -d) || return 1
+    cargo package --workspace --locked --target-dir "$folder" || status=$?
+    rm -rf "$folder"
+    return $status
+}
+
 end_to_end() {
     "${PYTEST[@]}" "$@"
 }
@@ -225,7 +234,7 @@ on_disk() {
     TMPDIR=${TMPDIR:-/tmp} cargo test --release --workspace --test all -- kernel_ --test-threads 3
 }
 
-# Installation from a git URL, from crate packages, as a container's files, and as a Debian package on a new machine.
+# Installation from a git URL, as a container's files, and as a Debian package on a new machine.
 package() {
     apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq install -y --no-install-recommends dpkg-dev mmdebstrap systemd-container &&
         "${PYTEST[@]}" -m long tests/install/test_packages.py

@@ -115,10 +115,11 @@ ALONE = (Lane.COMPUTING,)
 
 #: These run only when they, or `long`, are asked for.
 LONG_STEPS = (
-    # Each of these four compiles a tree of dependencies for itself.
+    # Each of these five compiles a tree of dependencies for itself.
     computing("docs", 'RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --release -q'),
     computing("fuzz", "run fuzz"),
     computing("load_generator", "run load_generator"),
+    computing("crate_packages", "run crate_packages"),
     Step("rust_etcd_client", 900, "run rust_etcd_client", needs=BUILD),
     computing("proofs", "cargo test --release -p quorate-checker --features proofs --test all"),
     computing("store_histories", "cargo test --release -p quorate-kv --features proofs --lib random"),

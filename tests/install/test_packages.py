@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 import pytest
-from rig import HOST, ROOT, Process, attempt, free_port, run
+from rig import HOST, ROOT, TARGET, Process, attempt, free_port, run
 from rig.cluster import DEV_OFFSETS, DEV_PORTS
 from rig.programs import BUILD_WITHIN_S, release
 
@@ -26,7 +26,8 @@ StandardOutput=file:/trial/log
 @pytest.fixture(scope="module")
 def installed(module_folder):
     source = ["--git", ROOT.as_uri(), "--rev", run("git", "rev-parse", "HEAD", cwd=ROOT)]
-    run("cargo", "install", "--locked", "--profile", "dist", *source, "--root", module_folder, "quorate", cwd=module_folder, timeout=BUILD_WITHIN_S)
+    folders = ["--root", module_folder, "--target-dir", TARGET / "install"]
+    run("cargo", "install", "--locked", "--profile", "dist", *source, *folders, "quorate", cwd=module_folder, timeout=BUILD_WITHIN_S)
     return module_folder / "bin/quorate"
 
 
@@ -79,7 +80,3 @@ def test_the_debian_package_works_on_a_new_machine(installed, folder):
     run("timeout", "--kill-after=60", 500, *boot, "systemd.unit=trial.service", environment={"SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1"}, timeout=None)
     print((trial / "log").read_text())
     assert (trial / "passed").exists()
-
-
-def test_the_program_compiles_from_the_packages_of_its_crates_alone(folder):
-    run("cargo", "package", "--workspace", "--locked", "--target-dir", folder, cwd=ROOT, timeout=BUILD_WITHIN_S)
