@@ -33,6 +33,14 @@ def probe(lab, service=SERVED):
     return next(row["probe"] for row in lab.quorate("jlb status")["services"] if row["service"] == service)
 
 
+def new_probe(lab):
+    """One that begins after now. Each is told from the one before by its microseconds, and the next to end may be under way already."""
+    last = probe(lab)
+    for _ in range(2):
+        last = until("another probe ends", lambda last=last: next((it for it in [probe(lab)] if it != last), None))
+    return last
+
+
 def test_no_flow_is_refused_while_one_server_is_left(lab, fleet):
     *dead, last = fleet.hosts
     for host in dead:
@@ -40,7 +48,7 @@ def test_no_flow_is_refused_while_one_server_is_left(lab, fleet):
         fleet.is_judged(host, "not_listening")
     assert set(hosts_of(lab, 40)) == {last.number}
     assert f"{dead[0].address} wants no new flows of {SERVED}: no server listens" in lab.quorate("jlb status")["problems"]
-    assert (probe(lab) or {"error": None})["error"] is None
+    assert new_probe(lab)["error"] is None  # an earlier one may have met a server between its stop and the verdict
 
     stop_server(fleet, last)
     with pytest.raises(ConnectionRefusedError):
