@@ -115,6 +115,6 @@ def test_puts_and_gets_stay_within_their_budgets(binary, folder):
         print(method, costs)
         return all(0 < costs[what] <= most for what, most in BUDGETS[method].items())
 
-    # What the node does by the clock can only add to the counts, so one burst within the budget is the proof.
-    until("puts keep to their budget", lambda: keeps_to_its_budget("Put"), 120)
-    until("gets keep to their budget", lambda: keeps_to_its_budget("Range"), 120)
+    # What the node does by the clock can only add to the counts, so one burst within the budget is the proof. A pause between two would count, too.
+    until("puts keep to their budget", lambda: keeps_to_its_budget("Put"), 120, pause_s=0)
+    until("gets keep to their budget", lambda: keeps_to_its_budget("Range"), 120, pause_s=0)
