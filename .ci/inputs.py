@@ -149,7 +149,7 @@ def manifests(tree: Tree) -> Parts:
 
 
 def python(tree: Tree) -> Parts:
-    return {WHOLE: tree.under("ruff.toml", "clients/python", "conformance/e2e/etcd") | {file for file in tree.files if file.endswith(".py")}}
+    return {WHOLE: tree.under("ruff.toml", "clients/python") | {file for file in tree.files if file.endswith(".py")}}
 
 
 def simulations(tree: Tree) -> Parts:

@@ -11,9 +11,8 @@ ln -s "$(command -v etcdctl)" "$BIN/etcdctl"
 if [[ $KIND == etcd ]]; then
     ln -s "$(command -v etcd)" "$BIN/etcd"
 else
-    QUORATE_BINARY=$(realpath "${BINARY:-$ROOT/target/release/quorate}")
-    export QUORATE_BINARY E2E_REFUSALS=$OUT/refusals
-    ln -s "$HERE/etcd" "$BIN/etcd"
+    ln -s "$(realpath "${BINARY:-$ROOT/target/release/quorate}")" "$BIN/etcd"
+    export ETCD_BCRYPT_COST=4 # nearly every command of a test logs in, and the tests have time limits
 fi
 SKIP=$(sed -e '/^#/d' -e 's/  # .*//' "$HERE/not-selected" | paste -sd'|')
 SELECTED=$("$TEST" -test.list '.*' | grep '^Test' | grep -vE "^($SKIP)$" | grep -E "^(${ONLY:-.*})$" | paste -sd'|')
@@ -34,5 +33,4 @@ if [[ -n $FAILED && $(wc -l <<<"$FAILED") -le 3 ]]; then
     cat "$OUT/first" "$OUT/log" >"$OUT/both"
     mv "$OUT/both" "$OUT/log"
 fi
-[[ -e $OUT/refusals ]] && sort "$OUT/refusals" | uniq -c | sed 's/^ */  refused by the script, times /'
 judge go "$OUT/log"

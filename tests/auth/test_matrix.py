@@ -61,7 +61,7 @@ OTHER_RPCS: list[Row] = [
     ("MemberUpdate", {"ID": 99}, ROOT, NO_MEMBER), ("MemberPromote", {"ID": 99}, ROOT, NO_MEMBER),
     ("Status", {}, USER), ("Alarm", {}, USER), ("Alarm", {"action": "DEACTIVATE"}, ROOT), ("Alarm", {"action": "ACTIVATE"}, ROOT),
     ("Defragment", {}, ROOT), ("Hash", {}, ROOT), ("HashKv", {}, ROOT), ("Snapshot", {}, ROOT),
-    ("MoveLeader", {"targetID": 99}, ROOT, "transferee"), ("Downgrade", {}, ROOT, "no older version"),
+    ("MoveLeader", {"targetID": 99}, ROOT, "transferee"), ("Downgrade", {}, ROOT, "invalid downgrade target version"),
     ("AuthEnable", {}, ROOT), ("AuthStatus", {}, ANYBODY), ("Authenticate", {"name": USER, "password": password(USER)}, ANYBODY),
     ("UserAdd", {"name": USER}, ROOT, "already exists"), ("UserGet", {"name": OWNER}, OWNER), ("UserList", {}, ROOT),
     ("UserDelete", {"name": ROOT}, ROOT, "invalid auth management"), ("UserChangePassword", {"name": "x"}, ROOT, NO_USER),

@@ -239,6 +239,7 @@ async fn a_node_is_added_and_takes_the_place_of_one_that_is_removed() {
     quorate(&cluster.nodes[0], &["node", "remove", "5"]);
     quorate(&cluster.nodes[0], &["chain", "resize", "4"]);
     members(&added, &[1, 2, 3, 4]);
+    etcd.member_promote(pb::MemberPromoteRequest { id: 4 }).await.expect("it has caught up");
     quorate(&cluster.nodes[0], &["node", "drain", "4"]);
     let shown = quorate(&cluster.nodes[0], &["chain", "show"]);
     assert!(shown.contains("it leaves when another node has taken its place"), "{shown}");

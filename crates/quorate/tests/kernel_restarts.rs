@@ -59,7 +59,11 @@ async fn a_node_that_restarts_alone_says_that_it_is_behind_and_serves_nothing_st
     first.says("serves clients on");
     first.everything(0, true).await.expect_err("what it has may be old");
     first.maintenance().hash_kv(pb::HashKvRequest { revision: 0 }).await.expect_err("so is its hash");
-    let status = first.maintenance().status(pb::StatusRequest {}).await.expect("it says how it is").into_inner();
+    let refusal = first.maintenance().status(pb::StatusRequest {}).await.expect_err("its revision would go back");
+    assert_eq!(refusal.message(), "etcdserver: no leader");
+    let mut request = tonic::Request::new(pb::StatusRequest {});
+    request.metadata_mut().insert(quorate_etcd_messages::metadata::TAKES_NO_REVISION, "true".parse().expect("ASCII"));
+    let status = first.maintenance().status(request).await.expect("it says how it is").into_inner();
     assert_eq!(status.header.expect("a header").revision, 0, "{:?}", status.errors);
     assert!(status.errors.iter().any(|error| error.contains("catching up")), "{:?}", status.errors);
     let metrics = first.page("/metrics").expect("a page");

@@ -12,7 +12,7 @@ use anyhow::Context;
 use quorate_frontend::auth::Auth;
 use quorate_gateway::Certificates;
 use quorate_model::level::LEVEL_OF_PREVIOUS_RELEASE;
-use quorate_node::config::{Config, GossipKey};
+use quorate_node::config::{Config, Encryption, GossipKey};
 use quorate_node::folder;
 use quorate_tls::host_of;
 use quorate_workflow_host::Workflows;
@@ -67,7 +67,9 @@ impl Report {
                 if config.peer_tls.has_own_ca() { "from the cluster's own CA".into() } else { expiry },
             );
         }
-        report.add("clients", format!("{}, {}", config.client_address(), tls(config.client_tls.is_required())));
+        for port in config.client_ports() {
+            report.add("clients", format!("{}, {}", port.socket, tls(port.encryption == Encryption::Required)));
+        }
         if config.client_tls.is_enabled() {
             report.add_client_tls(config).context("TLS for clients cannot start")?;
         }

@@ -4,7 +4,7 @@
 use std::net::ToSocketAddrs as _;
 
 use anyhow::{Context, bail};
-use quorate_node::config::{Config, is_address};
+use quorate_node::config::{ClientPort, Config, Encryption, is_address};
 use quorate_node::folder;
 use quorate_tls::host_of;
 
@@ -26,18 +26,26 @@ pub(crate) fn metrics_ports(config: &Config) -> anyhow::Result<Vec<(&str, bool)>
 
 /// Fails if other machines could reach a port without TLS and nothing allows that. Otherwise returns a warning for each such port.
 pub(crate) fn check(config: &Config) -> anyhow::Result<Vec<String>> {
-    let for_clients = if config.client_tls.is_enabled() {
-        "remove `allow_plain`"
-    } else {
-        "set `cert_file` and `key_file` in [client_tls]"
-    };
-    let for_nodes = "set `secret` or certificates in [peer_tls], in the mode `require`";
+    let mut plain = Vec::new();
+    for port in config.client_ports() {
+        let remedy = match port.encryption {
+            Encryption::Optional | Encryption::Required if !config.client_tls.is_enabled() => {
+                bail!("TLS at {} needs the certificate for clients: name `cert_file` and `key_file`", port.socket)
+            }
+            Encryption::Required => continue,
+            _ if !config.listen_client_urls.is_empty() => "listen only at https:// there",
+            Encryption::Optional => "remove `allow_plain`",
+            Encryption::Off => "set `cert_file` and `key_file` in [client_tls]",
+        };
+        plain.extend(port.address().map(|address| ("clients", address.to_owned(), remedy)));
+    }
+    if !config.peer_tls.is_required() {
+        let remedy = "set `secret` or certificates in [peer_tls], in the mode `require`";
+        plain.push(("nodes", config.peer_address().to_owned(), remedy));
+    }
     let mut open = Vec::new();
-    for (whom, address, is_protected, remedy) in [
-        ("clients", config.client_address(), config.client_tls.is_required(), for_clients),
-        ("nodes", config.peer_address(), config.peer_tls.is_required(), for_nodes),
-    ] {
-        if !is_protected && !is_loopback(address)? {
+    for (whom, address, remedy) in plain {
+        if !is_loopback(&address)? {
             open.push(format!("other machines can reach the port for {whom} at {address} without TLS: {remedy}"));
         }
     }
@@ -66,6 +74,9 @@ pub(crate) fn has_safe_defaults(config: &Config) -> bool {
 
 /// The host names under which clients without TLS may reach the node.
 pub(crate) fn hosts(config: &Config) -> Vec<String> {
-    let addresses = config.members.iter().map(|member| member.client.as_str()).chain([config.client_address()]);
+    let advertised = config.advertise_client_urls.iter().filter_map(|url| ClientPort::parse(url).ok());
+    let ports = Vec::from_iter(advertised.chain(config.client_ports()));
+    let addresses =
+        config.members.iter().map(|member| member.client.as_str()).chain(ports.iter().filter_map(ClientPort::address));
     addresses.map(|address| host_of(address).to_owned()).chain(config.hosts.iter().cloned()).collect()
 }

@@ -8,20 +8,21 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
-use quorate_frontend::{Cluster, Frontend, Limits, Member, NodeParts, serve_nodes};
+use quorate_frontend::{Cluster, Frontend, Limits, Member, NodeParts, RequestLimits, serve_nodes};
 use quorate_gateway::v1::respondent;
-use quorate_gateway::{ClientTls, serve as serve_gateway};
+use quorate_gateway::{Listener, serve as serve_gateway};
 use quorate_node::config::{Config, GossipKey, MemberConfig};
 use quorate_node::keyspace::{Keyspace, Message};
 use quorate_node::metrics::Metrics;
 use quorate_runtime::net::Exchange;
 use quorate_workflow_host::Workflows;
-use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use crate::exposure;
-use crate::listen::listen;
+
+/// Ends when the gateways have ended.
+type Serving = LocalBoxFuture<'static, io::Result<()>>;
 
 /// What a gateway needs, on any thread.
 #[derive(Clone)]
@@ -30,8 +31,6 @@ pub(crate) struct GatewayParts {
     pub cluster: Cluster,
     pub limits: Limits,
     pub metrics: Arc<Metrics>,
-    pub address: String,
-    pub client_tls: Option<ClientTls>,
     pub exchange: Exchange<Message>,
     pub node: NodeParts,
 }
@@ -45,31 +44,26 @@ impl GatewayParts {
     /// Serves clients and other nodes until the node is stopped.
     fn serve(
         &self,
-        clients: TcpListener,
+        clients: Vec<Listener>,
         frontend: Frontend,
         workflows: Workflows,
     ) -> impl Future<Output = io::Result<()>> + use<> {
         let respondent = respondent(frontend.clone(), Some(workflows.clone()));
         let nodes = serve_nodes(frontend.clone(), respondent, self.exchange.clone()).map(Ok);
-        let clients = serve_gateway(clients, frontend, Some(workflows), self.client_tls.clone());
+        let clients = serve_gateway(clients, frontend, Some(workflows));
         async move { tokio::try_join!(clients, nodes).map(drop) }
     }
 
-    /// Starts `count` gateways. A single one shares this thread with the first loop, which saves each request two switches of threads.
+    /// Starts a gateway for each list of `listeners`. A single one shares this thread with the first loop, which saves each request two switches of threads.
     /// Several leave the thread to the loop, which all of them wait for. The future ends when all have ended, or one has failed.
-    pub async fn start(
+    pub fn start(
         &self,
-        count: usize,
-        clients: TcpListener,
+        mut listeners: Vec<Vec<Listener>>,
         frontend: Frontend,
         workflows: Workflows,
-    ) -> anyhow::Result<(LocalBoxFuture<'static, io::Result<()>>, Vec<JoinHandle<()>>)> {
-        if count == 1 {
-            return Ok((self.serve(clients, frontend, workflows).boxed_local(), Vec::new()));
-        }
-        let mut listeners = vec![clients.into_std()?];
-        for _ in 1..count {
-            listeners.push(listen(&self.address, true).await?.into_std()?);
+    ) -> anyhow::Result<(Serving, Vec<JoinHandle<()>>)> {
+        if listeners.len() == 1 {
+            return Ok((self.serve(listeners.remove(0), frontend, workflows).boxed_local(), Vec::new()));
         }
         let (mut threads, mut outcomes) = (Vec::new(), FuturesUnordered::new());
         for listener in listeners {
@@ -90,15 +84,18 @@ impl GatewayParts {
         Ok((serving.boxed_local(), threads))
     }
 
-    fn block_on_serving(&self, clients: std::net::TcpListener, workflows: Workflows) -> io::Result<()> {
+    fn block_on_serving(&self, clients: Vec<Listener>, workflows: Workflows) -> io::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        tokio::task::LocalSet::new()
-            .block_on(&runtime, async { self.serve(TcpListener::from_std(clients)?, self.frontend(), workflows).await })
+        tokio::task::LocalSet::new().block_on(&runtime, async { self.serve(clients, self.frontend(), workflows).await })
     }
 }
 
 pub(crate) fn limits(config: &Config) -> Limits {
+    let disk = rustix::fs::statvfs(&config.data);
     Limits {
+        requests: RequestLimits::of(&config.bounds),
+        streams_max: config.bounds.streams_max.map_or(Limits::default().streams_max, u32::from),
+        disk_bytes: disk.map_or(u64::MAX, |disk| disk.f_blocks.saturating_mul(disk.f_frsize)),
         progress_interval: Duration::from_millis(config.bounds.progress_ms.max(100)),
         staging: config.backup.staging.clone().unwrap_or_else(|| config.data.clone()),
         quota_bytes: config.bounds.quota_bytes,

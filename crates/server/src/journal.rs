@@ -37,9 +37,9 @@ pub(crate) fn start(config: &Config) -> anyhow::Result<()> {
     watching.map(drop).context("cannot start a thread")
 }
 
-/// Records that the node was told to stop.
-pub(crate) fn on_signal(me: u32) {
-    Notice::new(Kind::NodeStopped, format!("node {me} stops")).node(me).because("it got SIGTERM or SIGINT").record();
+/// Records that the node stops.
+pub(crate) fn on_stop(me: u32, reason: &str) {
+    Notice::new(Kind::NodeStopped, format!("node {me} stops")).node(me).because(reason).record();
 }
 
 /// Records why the node has failed, if it has, and writes the last events.

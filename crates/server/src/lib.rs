@@ -3,6 +3,7 @@
 //! | step | what happens | where |
 //! |------|--------------|-------|
 //! | 0 | a pod of a StatefulSet finds out which node it is | [`Server::prepare_pod`], `pod` |
+//! | 0 | so does a node that was started with etcd's flags | [`Server::prepare_member`], `member` |
 //! | 1 | the configuration is read, and checked with the files that it names | [`Server::prepare`], `check`, `exposure` |
 //! | 2 | the node opens its ports, asks the others whether it is new, and opens or repairs its folder | `start` |
 //! | 3 | gossip, the keyspaces, the gateways and the background tasks begin | `start`, `journal`, `gateway`, `tasks` |
@@ -14,6 +15,7 @@ mod exposure;
 mod gateway;
 mod journal;
 mod listen;
+mod member;
 mod metrics;
 mod pod;
 mod restart;
@@ -28,16 +30,22 @@ use std::path::{Path, PathBuf};
 use std::pin::pin;
 
 use anyhow::Context;
+use futures_util::FutureExt as _;
 use quorate_node::config::{AuthConfig, ClientTlsConfig, Config, KeyspaceConfig, PeerTlsConfig};
 use quorate_node::node::OutOfRoom;
 use quorate_node::repair::SetAside;
 use quorate_node::{files, recovery};
+use quorate_runtime::net::Security;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 
 pub use check::{Report, Setting};
+pub use member::{ClusterState, EtcdMember};
 use pod::Pod;
 pub use pod::StatefulSet;
+
+/// Why a node stops when it was told to.
+const SIGNALLED: &str = "it got SIGTERM or SIGINT";
 
 /// A node whose configuration is valid, and that has not started yet.
 pub struct Server {
@@ -46,12 +54,26 @@ pub struct Server {
     overrides: Overrides,
     config: Config,
     report: Report,
-    /// The pod in which the node runs, and whether that may found the cluster.
-    pod: Option<(Pod, bool)>,
+    origin: Origin,
+    /// Whether the node has found out by itself that it founds the cluster.
+    founds: bool,
+}
+
+/// How a node came by its configuration.
+enum Origin {
+    File,
+    Pod(Pod),
+    EtcdFlags,
+}
+
+/// The configuration of a node that has found out which node it is. It is in the data folder.
+struct Arrived {
+    config: Config,
+    may_found: bool,
 }
 
 /// Settings from flags and variables. Each replaces its key of the configuration file.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Overrides {
     /// Allows ports without TLS on other addresses than loopback.
     pub insecure: bool,
@@ -59,6 +81,12 @@ pub struct Overrides {
     pub hosts: Option<Vec<String>>,
     /// The URLs of ports that serve only metrics and health probes.
     pub listen_metrics: Option<Vec<String>>,
+    /// The most entries in each list of a transaction.
+    pub txn_ops_max: Option<u32>,
+    /// The largest request.
+    pub request_bytes_max: Option<u64>,
+    /// The version of etcd that clients are told.
+    pub etcd_version: Option<String>,
     /// The section `[client_tls]`.
     pub client_tls: ClientTlsConfig,
     /// etcd's settings for automatic compaction.
@@ -102,18 +130,21 @@ impl Server {
     /// As [`Server::prepare`], and when the host name is not that of a pod, or the data folder is another cluster's.
     pub fn prepare_pod(path: &Path, overrides: Overrides, founders: StatefulSet) -> anyhow::Result<Option<Self>> {
         let pod = Pod::here(founders)?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start")?;
-        let arrived = runtime.block_on(async {
-            tokio::select! {
-                biased;
-                () = interrupted() => Ok(None),
-                arrived = pod::arrive(&pod, path, &overrides) => arrived.map(Some),
-            }
-        });
-        runtime.shutdown_background(); // a lookup of a name may still wait
-        let Some(arrived) = arrived? else { return Ok(None) };
-        let server = Self::prepare(&arrived.config.own_path(), overrides)?;
-        Ok(Some(Self { pod: Some((pod, arrived.may_found)), ..server }))
+        let arrived = until_interrupted(pod::arrive(&pod, path, &overrides))?;
+        arrived.map(|arrived| Self::of_arrival(&arrived, overrides, Origin::Pod(pod))).transpose()
+    }
+
+    /// The same for a node that was started with etcd's flags.
+    ///
+    /// # Errors
+    /// As [`Server::prepare`], and when the data folder has etcd's data, or the cluster does not know the node.
+    pub fn prepare_member(member: EtcdMember) -> anyhow::Result<Option<Self>> {
+        let arrived = until_interrupted(member.arrive())?;
+        arrived.map(|arrived| Self::of_arrival(&arrived, Overrides::default(), Origin::EtcdFlags)).transpose()
+    }
+
+    fn of_arrival(arrived: &Arrived, overrides: Overrides, origin: Origin) -> anyhow::Result<Self> {
+        Ok(Self { origin, founds: arrived.may_found, ..Self::prepare(&arrived.config.own_path(), overrides)? })
     }
 
     /// Only reads and checks the configuration, which works beside a running node.
@@ -123,7 +154,7 @@ impl Server {
     pub fn inspect(path: &Path, overrides: Overrides) -> anyhow::Result<Self> {
         let config = overrides.clone().apply(Config::read(path)?)?;
         let report = Report::of(&config, path)?;
-        Ok(Self { path: path.to_owned(), overrides, config, report, pod: None })
+        Ok(Self { path: path.to_owned(), overrides, config, report, origin: Origin::File, founds: false })
     }
 
     /// The configuration, with the overrides.
@@ -149,12 +180,8 @@ impl Server {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start")?;
         let local = tokio::task::LocalSet::new();
         let began = Instant::now();
-        let outcome = local.block_on(&runtime, async {
-            match &self.pod {
-                Some((pod, may_found)) => self.run_in(pod, &Launch { may_found: *may_found, ..launch.clone() }).await,
-                None => start::start(self, launch).await?.run(interrupted()).await,
-            }
-        });
+        let launch = &Launch { may_found: launch.may_found || self.founds, ..launch.clone() };
+        let outcome = local.block_on(&runtime, self.start_and_run(launch));
         drop(local); // this also drops everything that holds the node's folder open
         journal::end(self.config.node, &outcome);
         match outcome {
@@ -166,15 +193,22 @@ impl Server {
     }
 
     /// The first process of a container gets only the signals that it listens for, so this listens from the beginning.
-    async fn run_in(&self, pod: &Pod, launch: &Launch) -> anyhow::Result<()> {
+    async fn start_and_run(&self, launch: &Launch) -> anyhow::Result<()> {
         let mut signal = pin!(interrupted());
         let running = tokio::select! {
             biased;
             () = &mut signal => return Ok(()),
             running = start::start(self, launch) => running?,
         };
-        let system = running.system.clone();
-        running.run(pod::until_stopped(pod, &self.config, &system, signal)).await
+        let (system, directory) = (running.system.clone(), running.directory.clone());
+        let stop = match &self.origin {
+            Origin::File => signal.map(|()| SIGNALLED).boxed_local(),
+            Origin::Pod(pod) => {
+                pod::until_stopped(pod, &self.config, &system, signal).map(|()| SIGNALLED).boxed_local()
+            }
+            Origin::EtcdFlags => member::until_stopped(&self.config, &system, directory, signal).boxed_local(),
+        };
+        running.run(stop).await
     }
 }
 
@@ -182,6 +216,9 @@ impl Overrides {
     fn apply(self, mut config: Config) -> anyhow::Result<Config> {
         config.peer_tls = config.peer_tls.with_flags(&self.peer_tls)?;
         config.auth = self.auth.or(config.auth);
+        config.bounds.txn_ops_max = self.txn_ops_max.or(config.bounds.txn_ops_max);
+        config.bounds.request_bytes_max = self.request_bytes_max.or(config.bounds.request_bytes_max);
+        config.etcd_version = self.etcd_version.or(config.etcd_version);
         config = config.with_auto_compaction(&self.auto_compaction)?;
         config.insecure |= self.insecure;
         config.hosts = self.hosts.unwrap_or(config.hosts);
@@ -192,6 +229,27 @@ impl Overrides {
         exposure::metrics_ports(&config)?;
         Ok(config)
     }
+}
+
+/// The outcome of `arrival`; `None` if the process is told to stop first.
+fn until_interrupted(arrival: impl Future<Output = anyhow::Result<Arrived>>) -> anyhow::Result<Option<Arrived>> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start")?;
+    let arrived = runtime.block_on(async {
+        tokio::select! {
+            biased;
+            () = interrupted() => Ok(None),
+            arrived = arrival => arrived.map(Some),
+        }
+    });
+    runtime.shutdown_background(); // a lookup of a name may still wait
+    arrived
+}
+
+/// The settings with which the node of `config` dials.
+fn security_of(config: &Config) -> anyhow::Result<Security> {
+    let security = Security::default();
+    security.set(quorate_node::peer_tls::check(config)?);
+    Ok(security)
 }
 
 /// Waits for SIGINT or SIGTERM.

@@ -18,7 +18,7 @@ pub(crate) fn add(
     client_tls: Option<ClientTls>,
     auth: Arc<Auth>,
 ) {
-    let directory = node.directory.clone();
+    let (directory, exchange) = (node.directory.clone(), node.exchange.clone());
     node.metrics.also(move |page| {
         let (directory, known_nodes) = (directory.borrow().clone(), membership.known_nodes());
         // Gossip forgets a node that has been dead for long.
@@ -26,6 +26,7 @@ pub(crate) fn add(
         let is_dead = |node| down.contains(&node) || known_nodes.get(node).is_none();
         directory.put_metrics(is_dead, page);
         settings::put_metrics(&directory.state, page);
+        exchange.put_metrics(page);
         membership.put_metrics(page);
         peer_tls.put_metrics(page);
         auth.put_metrics(page);

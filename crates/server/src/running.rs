@@ -46,8 +46,8 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// Runs the first loop until `stop` ends or a part fails, and then stops all parts.
-    pub async fn run(mut self, stop: impl Future<Output = ()>) -> anyhow::Result<()> {
+    /// Runs the first loop until `stop` ends with its reason or a part fails, and then stops all parts.
+    pub async fn run(mut self, stop: impl Future<Output = &'static str>) -> anyhow::Result<()> {
         let outcome = tokio::select! {
             outcome = &mut self.first_loop => outcome,
             outcome = &mut self.gateway => {
@@ -55,8 +55,8 @@ impl Running {
             }
             outcome = &mut self.gossip => outcome,
             outcome = &mut self.sampler => outcome,
-            () = stop => {
-                journal::on_signal(self.membership.me().0);
+            reason = stop => {
+                journal::on_stop(self.membership.me().0, reason);
                 // 1. The ports refuse new connections, streams end, and running calls get their answers.
                 // 2. Only then does it give up its places and its leads: a write that is under way at a member which is removed may never
                 //    learn its outcome. It works on until the others go on without it.

@@ -8,7 +8,7 @@ use futures_util::FutureExt as _;
 use quorate_frontend::auth::Auth;
 use quorate_frontend::snapshot::SharedSchedule;
 use quorate_frontend::{NodeParts, Stop, Tenants};
-use quorate_gateway::{ClientTls, serve_metrics};
+use quorate_gateway::{ClientTls, Listener, serve_metrics};
 use quorate_node::anchor::Anchor;
 use quorate_node::config::Config;
 use quorate_node::membership::Membership;
@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio::task::spawn_local;
 
 use crate::gateway::{self, GatewayParts};
-use crate::listen::{listen, listen_for_metrics};
+use crate::listen::{listen, listen_for_clients, listen_for_metrics};
 use crate::running::Running;
 use crate::{Launch, Server, journal, metrics, systemd, tasks, workflows};
 
@@ -58,8 +58,6 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
         cluster: gateway::cluster(&config),
         limits: gateway::limits(&config),
         metrics: Arc::clone(&node.metrics),
-        address: config.client_address().to_owned(),
-        client_tls: ports.client_tls,
         exchange: node.exchange.clone(),
         node: NodeParts {
             config: Some(Arc::new(config.clone())),
@@ -84,14 +82,14 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
         let begun_s = folder::begun_s(&config.data);
         spawn_local(frontend.snapshots.clone().back_up_regularly(config.backup.clone(), destination, begun_s));
     }
-    let starting = parts.start(config.bounds.gateway_thread_count(), ports.clients, frontend, workflows.clone());
-    let (gateway, threads) = starting.await.with_context(|| cannot_start(file))?;
+    let (gateway, threads) =
+        parts.start(ports.clients, frontend, workflows.clone()).with_context(|| cannot_start(file))?;
     let gateway = spawn_local(gateway);
     tracing::info!(
         "node {} of cluster {} serves clients on {} and nodes on {}; its data lies in {}",
         config.node,
         config.cluster,
-        config.client_address(),
+        Vec::from_iter(config.client_ports().iter().map(|port| port.socket.to_string())).join(", "),
         config.peer_address(),
         config.data.display()
     );
@@ -122,7 +120,8 @@ pub(crate) async fn start(server: &Server, launch: &Launch) -> anyhow::Result<Ru
 struct Ports {
     peers: TcpListener,
     peer_address: SocketAddr,
-    clients: TcpListener,
+    /// The listeners of each gateway.
+    clients: Vec<Vec<Listener>>,
     client_tls: Option<ClientTls>,
     metrics: Vec<(TcpListener, Option<ClientTls>)>,
 }
@@ -139,10 +138,8 @@ impl Ports {
         if launch.may_found {
             bootstrap::listen_before_founding(config, &peers).await.with_context(|| cannot_start(config))?;
         }
-        // The client port is shared among the threads of this process only. If it can be opened unshared, no other process has it.
-        drop(listen(config.client_address(), false).await?);
-        let clients = listen(config.client_address(), true).await?;
         let client_tls = ClientTls::start(config).with_context(|| cannot_start(config))?;
+        let clients = listen_for_clients(config, client_tls.as_ref()).await?;
         let metrics = listen_for_metrics(config, client_tls.as_ref()).await?;
         let peer_address = peers.local_addr().context("the socket for other nodes is broken")?;
         Ok(Self { peers, peer_address, clients, client_tls, metrics })

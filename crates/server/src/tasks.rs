@@ -18,7 +18,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::task::spawn_local;
 
-use crate::{Server, exposure};
+use crate::{Origin, Server, exposure};
 
 /// Starts the tasks on this thread.
 pub(crate) fn start(server: &Server, node: &Node, tls: &PeerTls, membership: &Membership, frontend: &Frontend) {
@@ -27,8 +27,15 @@ pub(crate) fn start(server: &Server, node: &Node, tls: &PeerTls, membership: &Me
     spawn_local(reload(server.path.clone(), config.clone(), flags, tls.clone(), membership.clone()));
     spawn_local(tls.clone().run(config.clone(), node.keyspace.clone(), node.directory.clone(), membership.clone()));
     spawn_local(settings::run(config.node_id(), config.settings(), node.keyspace.clone(), node.directory.clone()));
+    spawn_local(settings::describe(
+        config.node_id(),
+        config.description(),
+        node.keyspace.clone(),
+        node.directory.clone(),
+    ));
+    spawn_local(frontend.limits.requests.clone().follow(config.settings(), node.directory.clone()));
     spawn_local(frontend.users.clone().serve_root_resets(config.data.clone()));
-    let domain = server.pod.as_ref().map(|(pod, _)| pod.founders.domain.clone());
+    let domain = if let Origin::Pod(pod) = &server.origin { Some(pod.founders.domain.clone()) } else { None };
     answer_questions(node, tls, frontend.clone(), domain);
     spawn_local(frontend.users.follow());
     spawn_local(frontend.tenants.clone().follow(frontend.topology.clone()));

@@ -1,19 +1,21 @@
 //! The Cluster service: lists, adds and removes members.
 //!
-//! etcd's member is a node here. A node that is a member of no chain, or that is still copying a chain's data, is
-//! reported as a learner: it takes no part in writes.
+//! etcd's member is a node here. `control/swami/members` says what these calls do to the default chain, and which nodes are learners.
 //!
 //! | call | here |
 //! |------|------|
 //! | list | the registered nodes, as this node knows them or, if linearizable, as the configuration master knows them |
-//! | add | registers the node; `quorate node join` with the same address then writes what it starts from, on its machine |
-//! | remove | other nodes take the node's place in its chains, and then the node is forgotten; refused if the rest would have no majority |
+//! | add | registers the node; `quorate etcd` or `quorate node join` with the same address then starts it on its machine |
+//! | remove | answers when the node holds nothing any more, or after 3 s; refused if the rest would have no majority |
 //! | update | changes the node's address |
-//! | promote | always refused: a joining node is promoted automatically when it has caught up |
+//! | promote | succeeds when the learner has caught up |
 
-use quorate_control::swami::{self, Addresses, Chain, Command, Refusal, State};
+use std::time::Duration;
+
+use quorate_control::swami::{self, Addresses, Command, MemberCommand, MemberKind, Refusal, State};
 use quorate_kv::Revision;
-use quorate_model::NodeId;
+use quorate_model::{Feature, NodeId};
+use tokio::time::timeout;
 use tonic::Status;
 
 use crate::call::{Answer, CallContext};
@@ -21,6 +23,10 @@ use crate::errors::{self, EtcdError, OrStatus};
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_frontend::{Error, RemovalError};
 use quorate_node::config::is_address;
+
+/// How long a call waits for the feature level, and for a removed node to hand over what it has. etcdctl gives up after 5 s.
+const LEVEL_WITHIN: Duration = Duration::from_secs(1);
+const HANDOVER_WITHIN: Duration = Duration::from_secs(3);
 
 /// The configuration master's state, as this node knows it.
 async fn known_state(cx: &CallContext) -> Result<State, Status> {
@@ -39,26 +45,40 @@ fn members(cx: &CallContext, state: &State) -> Vec<pb::Member> {
     if state.nodes.is_empty() {
         return configured(cx); // the cluster is still being founded
     }
-    let members = state.nodes.iter().map(|(node, registered)| pb::Member {
-        id: node.0.into(),
-        name: if registered.has_begun() { name(cx, *node) } else { String::new() },
-        peer_ur_ls: vec![peer_url(cx, &registered.addresses.peer)],
-        client_ur_ls: if registered.has_begun() {
-            vec![format!("{}://{}", client_scheme(cx), registered.addresses.client)]
-        } else {
-            Vec::new()
-        },
-        is_learner: is_learner(state, *node),
-    });
-    members.collect()
+    let member = |(node, registered): (&NodeId, &swami::Registered)| {
+        let (described, Addresses { peer, client }) = (state.roster.description(*node), &registered.addresses);
+        let mut member = pb::Member {
+            id: node.0.into(),
+            peer_ur_ls: vec![peer_url(cx, peer)],
+            is_learner: state.is_learner(*node),
+            ..pb::Member::default()
+        };
+        if registered.has_begun() {
+            member.name = described.and_then(|it| it.name.clone()).unwrap_or_else(|| name(cx, *node));
+            member.client_ur_ls = described.map(|it| it.client_urls.clone()).unwrap_or_default();
+            // etcd's flags do not say where other founders serve clients, so the address for nodes stands in until they have started.
+            if member.client_ur_ls.is_empty() && client != peer {
+                member.client_ur_ls.push(format!("{}://{client}", client_scheme(cx)));
+            }
+        }
+        member
+    };
+    state.nodes.iter().map(member).collect()
 }
 
-fn is_learner(state: &State, node: NodeId) -> bool {
-    !state.members(0).contains(&node) && state.chains.values().all(|chain| !chain.configuration.is_member(node))
+/// Whether the cluster knows the commands about members. A new cluster does a moment after it was founded.
+async fn has_member_commands(cx: &CallContext) -> bool {
+    let topology = &cx.frontend.topology;
+    let _ = timeout(LEVEL_WITHIN, topology.reaches_level(1)).await; // a cluster that stays at level 0 is not new
+    Feature::EtcdMembers.is_on(topology.level())
 }
 
-/// The cluster registers addresses without a scheme, so all nodes are listed with the scheme of this one.
+/// The cluster registers addresses without a scheme, so they are listed with the scheme of this node. While a port serves both kinds, a
+/// client with TLS that takes its endpoints from the list must not fall back to plain text.
 fn client_scheme(cx: &CallContext) -> &str {
+    if cx.caller.is_tls {
+        return "https";
+    }
     let mut urls = cx.frontend.cluster.members.iter().flat_map(|member| &member.client_urls);
     urls.find_map(|url| url.split_once("://")).map_or("http", |(scheme, _)| scheme)
 }
@@ -68,7 +88,7 @@ fn configured(cx: &CallContext) -> Vec<pb::Member> {
         id: member.id,
         name: member.name.clone(),
         peer_ur_ls: address(&member.peer_urls).iter().map(|address| peer_url(cx, address)).collect(),
-        client_ur_ls: member.client_urls.clone(),
+        client_ur_ls: address(&member.client_urls).iter().map(|it| format!("{}://{it}", client_scheme(cx))).collect(),
         is_learner: false,
     });
     members.collect()
@@ -106,9 +126,9 @@ fn refused(refusal: &Refusal) -> Status {
     }
 }
 
-/// Takes the only address from etcd's list of URLs.
+/// A node has one address for other nodes. Of several URLs it is the first in their order, as for `quorate etcd`.
 fn address(urls: &[String]) -> Result<String, Status> {
-    let [url] = urls else {
+    let Some(url) = urls.iter().min() else {
         return Err(Status::invalid_argument("quorate: a node has one address for other nodes: give one URL"));
     };
     let address = match url.split_once("://") {
@@ -130,14 +150,7 @@ pub async fn list(cx: &CallContext, request: pb::MemberListRequest) -> Answer<pb
         // Without an answer, the members from the configuration file are returned.
         known_state(cx).await.unwrap_or_default()
     };
-    let mut members = members(cx, &state);
-    // While a port serves both kinds, a client that takes its endpoints from this list must not fall back to plain text.
-    if cx.caller.is_tls {
-        for url in members.iter_mut().flat_map(|member| &mut member.client_ur_ls) {
-            *url = url.replacen("http://", "https://", 1);
-        }
-    }
-    Ok(pb::MemberListResponse { header: cx.header(Revision(0)), members })
+    Ok(pb::MemberListResponse { header: cx.header(Revision(0)), members: members(cx, &state) })
 }
 
 pub async fn add(cx: &CallContext, request: pb::MemberAddRequest) -> Answer<pb::MemberAddResponse> {
@@ -146,7 +159,13 @@ pub async fn add(cx: &CallContext, request: pb::MemberAddRequest) -> Answer<pb::
     if before.nodes.values().any(|node| node.addresses.peer == addresses.peer) {
         return Err(EtcdError::PeerUrlExists.into());
     }
-    let swami::Answer::Registered(node) = decide(cx, Command::Register(addresses)).await? else {
+    let kind = if request.is_learner { MemberKind::Learner } else { MemberKind::Member };
+    let command = if has_member_commands(cx).await {
+        Command::Members(MemberCommand::Add(addresses.peer, kind))
+    } else {
+        Command::Register(addresses)
+    };
+    let swami::Answer::Registered(node) = decide(cx, command).await? else {
         return Err(errors::status(&Error::Unhealthy));
     };
     let state = cx.frontend.topology.newest_state().await.or_status()?;
@@ -157,14 +176,21 @@ pub async fn add(cx: &CallContext, request: pb::MemberAddRequest) -> Answer<pb::
 
 pub async fn remove(cx: &CallContext, request: pb::MemberRemoveRequest) -> Answer<pb::MemberRemoveResponse> {
     let node = node(request.id)?;
-    match cx.frontend.removals.remove(node, Command::Remove(node)).await {
+    let command = if has_member_commands(cx).await {
+        Command::Members(MemberCommand::Remove(node))
+    } else {
+        Command::Remove(node)
+    };
+    match cx.frontend.removals.remove(node, command).await {
         Ok(swami::Answer::Refused(refusal)) => return Err(refused(&refusal)),
         Ok(_) => {}
         // Clients of etcd recognize the error by its text, which therefore cannot have the reason.
         Err(RemovalError::Needed(_)) => return Err(errors::status(&Error::Unhealthy)),
         Err(RemovalError::Undecided(refusal)) => return Err(errors::status(&refusal.into())),
     }
-    let members = members(cx, &known_state(cx).await?);
+    let _ = timeout(HANDOVER_WITHIN, cx.frontend.removals.until_removed(node)).await; // it goes on without this call
+    let mut members = members(cx, &known_state(cx).await?);
+    members.retain(|member| member.id != request.id);
     Ok(pb::MemberRemoveResponse { header: cx.header(Revision(0)), members })
 }
 
@@ -180,27 +206,20 @@ pub async fn update(cx: &CallContext, request: pb::MemberUpdateRequest) -> Answe
 
 pub async fn promote(cx: &CallContext, request: pb::MemberPromoteRequest) -> Answer<pb::MemberPromoteResponse> {
     let node = node(request.id)?;
-    let state = known_state(cx).await?;
-    let has_begun = state.nodes.get(&node).ok_or(EtcdError::MemberNotFound)?.has_begun();
-    let is_in = |is: fn(&Chain, NodeId) -> bool| state.chains.values().any(|chain| is(chain, node));
-    Err(if !is_learner(&state, node) {
-        EtcdError::MemberNotLearner.into()
-    } else if !has_begun
-        || is_in(|chain, node| {
-            chain.configuration.joiner() == Some(node)
-                || chain.configuration.members().len() < chain.wanted_len as usize
-        })
-    {
-        EtcdError::LearnerNotReady.into()
-    } else if state.voters.is_some() {
-        Status::failed_precondition(format!(
-            "quorate: node {} gets a vote by itself, when it has caught up and replaces a voter or completes three or five",
-            node.0
-        ))
-    } else {
-        Status::failed_precondition(format!(
-            "quorate: node {} takes the place of the next member that goes; `quorate chain resize` makes room for it now",
-            node.0
-        ))
-    })
+    let state = cx.frontend.topology.newest_state().await.or_status()?;
+    if !state.nodes.contains_key(&node) {
+        return Err(EtcdError::MemberNotFound.into());
+    }
+    if !state.is_learner(node) {
+        return Err(EtcdError::MemberNotLearner.into());
+    }
+    if !state.has_caught_up(node) {
+        return Err(EtcdError::LearnerNotReady.into());
+    }
+    if !has_member_commands(cx).await {
+        return Err(refused(&Refusal::Level(Feature::EtcdMembers.level())));
+    }
+    decide(cx, Command::Members(MemberCommand::Promote(node))).await?;
+    let state = cx.frontend.topology.newest_state().await.or_status()?;
+    Ok(pb::MemberPromoteResponse { header: cx.header(Revision(0)), members: members(cx, &state) })
 }

@@ -162,6 +162,10 @@ table! {
     PermissionNotGiven: InvalidArgument, "etcdserver: permission not given";
     /// The chosen member cannot become the leader.
     BadTransferee: FailedPrecondition, "etcdserver: bad leader transferee";
+    /// The cluster cannot go back to this version.
+    BadDowngradeTarget: InvalidArgument, "etcdserver: invalid downgrade target version";
+    /// There is no downgrade to cancel.
+    NoDowngrade: FailedPrecondition, "etcdserver: no inflight downgrade job";
     /// A proclamation or resignation does not name a leader.
     MissingLeader: Unknown, "\"leader\" field must be provided";
 }

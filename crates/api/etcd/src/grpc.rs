@@ -21,7 +21,7 @@ use crate::{election, errors, framing, health, kv, lease, maintenance, watch};
 
 /// Answers a call. Its sender has the permissions that do not depend on the message.
 pub fn serve(frontend: Frontend, rpc: Rpc, request: http::Request<Body>) -> BoxFuture<'static, http::Response<Body>> {
-    let bytes_max = frontend.limits.message_bytes_max();
+    let bytes_max = frontend.limits.requests.message_bytes_max();
     if let Err(status) = framing::check_encoding(request.headers()) {
         return Box::pin(std::future::ready(status.into_http()));
     }

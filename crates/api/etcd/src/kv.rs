@@ -7,8 +7,7 @@ use crate::errors::{self, OrStatus};
 use futures_util::stream::{self, Fuse};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use prost::Message;
-use quorate_kv::{Command, Done, Found, KeyValue, Revision};
-use tonic::Status;
+use quorate_kv::{Command, Done, Found, KeyValue};
 use tonic::codegen::BoxStream;
 
 use super::convert::{self, header};
@@ -42,14 +41,6 @@ pub async fn range_stream(cx: &CallContext, request: pb::RangeRequest) -> Answer
     let call = cx.call()?;
     let serializable = request.serializable;
     let range = convert::range(request)?;
-    let filtered =
-        [range.min_mod_revision, range.max_mod_revision, range.min_create_revision, range.max_create_revision];
-    if range.is_sorted() {
-        return Err(Status::unimplemented("etcdserver: RangeStream does not support custom sort"));
-    }
-    if filtered.iter().any(|revision| *revision != Revision(0)) {
-        return Err(Status::unimplemented("etcdserver: RangeStream does not support revision filters"));
-    }
     let request = RangeRequest { serializable, accepts_stream: true, ..RangeRequest::new(range) };
     let (revision, count, more, pages) =
         match cx.frontend.keys.range(&call, request).await.map_err(Error::of_read).or_status()? {
@@ -85,7 +76,7 @@ pub async fn txn(cx: &mut CallContext, request: pb::TxnRequest) -> Answer<pb::Tx
     let call = cx.call()?;
     let request = fits(cx, request)?;
     let serializable = !reads(&request).is_empty() && reads(&request).iter().all(|range| range.serializable);
-    let txn = convert::txn(request, cx.frontend.limits.txn_ops_max)?;
+    let txn = convert::txn(request, cx.frontend.limits.requests.txn_ops_max())?;
     let reply = cx.frontend.keys.txn(&call, txn, serializable).await.or_status()?;
     cx.hold(reply.permit, reply.is_slow_to_encode);
     Ok(convert::txn_done(header(&cx.frontend, reply.revision), reply.done))
@@ -101,7 +92,7 @@ pub async fn compact(cx: &CallContext, request: pb::CompactionRequest) -> Answer
 
 /// Refuses a request that is too large for the log.
 fn fits<M: Message>(cx: &CallContext, request: M) -> Answer<M> {
-    let is_too_large = request.encoded_len() > cx.frontend.limits.request_bytes_max;
+    let is_too_large = request.encoded_len() > cx.frontend.limits.requests.bytes_max();
     if is_too_large { Err(errors::status(&Error::RequestTooLarge)) } else { Ok(request) }
 }
 

@@ -33,7 +33,7 @@ mod streamed_answer;
 pub mod unary;
 mod watch;
 
-pub use quorate_etcd_messages::{CLUSTER_VERSION, VERSION, decode, rpc};
+pub use quorate_etcd_messages::{cluster_version, decode, rpc};
 
 pub use call::{CallContext, SlowToEncode};
 pub use election::observe;

@@ -10,10 +10,10 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use super::convert::{self, header};
-use super::{CLUSTER_VERSION, VERSION};
 use crate::call::{Answer, CallContext};
 use crate::errors::{self, EtcdError, OrStatus};
-use quorate_etcd_messages::etcdserverpb as pb;
+use quorate_etcd_messages::metadata::TAKES_NO_REVISION;
+use quorate_etcd_messages::{cluster_version, etcdserverpb as pb};
 use quorate_frontend::auth::Action;
 use quorate_frontend::snapshot::{STALL_MAX, SnapshotError};
 use quorate_frontend::{Answers, Call, Checksum, Error, Fits, Health, Maintenance, Reply, Request};
@@ -49,38 +49,49 @@ pub async fn alarm(cx: &CallContext, request: pb::AlarmRequest) -> Answer<pb::Al
     Ok(pb::AlarmResponse { header: cx.header(revision), alarms })
 }
 
+/// The status of this node. Its revision never goes back, so a node that has known none since its start refuses the call. etcd answers no
+/// client that early.
 pub async fn status(cx: &CallContext, _: pb::StatusRequest) -> Answer<pb::StatusResponse> {
     let Health { status, view, problem } = cx.frontend.leader.health().await.or_status()?;
-    let mut errors = Vec::from_iter(problem.map(|problem| format!("quorate: {problem}")));
-    let (revision, alarms) = match &view {
-        Some(view) => (view.revision(), view.alarms()),
-        None if status.has_part => Default::default(),
-        // A node without a copy serves what the members have. It tells its status also if none of them answers.
+    let (stored, has_leader) = match &view {
+        Some(view) => (Some((view.revision(), view.alarms())), cx.frontend.leader.has_leader()),
+        // A node without a current copy serves what the members have.
         None => {
-            timeout(MEMBER_WITHIN, cx.frontend.alarms.of_default()).await.ok().and_then(Result::ok).unwrap_or_default()
+            let stored = timeout(MEMBER_WITHIN, cx.frontend.alarms.of_default()).await.ok().and_then(Result::ok);
+            let is_answered = stored.is_some();
+            (stored, is_answered)
         }
     };
+    let (revision, alarms) = stored.unwrap_or_default();
+    let revision = cx.frontend.keyspace.highest_revision(revision);
+    if revision == Revision(0) && !cx.metadata.contains_key(TAKES_NO_REVISION) {
+        return Err(errors::status(&Error::NoLeader));
+    }
+    let leader = if has_leader { status.head } else { 0 };
+    let mut errors = Vec::from_iter(problem.map(|problem| format!("quorate: {problem}")));
     errors.extend(alarms.into_iter().map(text));
-    if status.head == 0 {
+    if leader == 0 {
         errors.push(errors::text(&Error::NoLeader));
     }
-    // At least 1, because etcdctl divides by it.
+    // Tools divide by both sizes.
     let bytes = convert::wire(view.as_ref().map_or(0, View::bytes_in_use)).max(1);
-    let header = header(&cx.frontend, revision);
+    let quota_bytes =
+        Some(cx.frontend.quota_bytes()).filter(|bytes| *bytes > 0).unwrap_or(cx.frontend.limits.disk_bytes);
+    let (header, version) = (header(&cx.frontend, revision), cx.frontend.etcd_version());
     Ok(pb::StatusResponse {
         header: Some(header),
-        version: VERSION.to_owned(),
+        version: version.to_owned(),
         db_size: bytes,
-        leader: status.head,
+        leader,
         raft_index: status.log_index,
         raft_term: header.raft_term,
         raft_applied_index: status.applied_index,
         errors,
         db_size_in_use: bytes,
-        is_learner: !status.has_part,
-        storage_version: CLUSTER_VERSION.to_owned(),
-        db_size_quota: convert::wire(cx.frontend.mounts.quota_bytes().unwrap_or(cx.frontend.limits.quota_bytes)),
-        downgrade_info: None,
+        is_learner: cx.frontend.is_learner(),
+        storage_version: cluster_version(version),
+        db_size_quota: convert::wire(quota_bytes),
+        downgrade_info: Some(pb::DowngradeInfo::default()),
     })
 }
 
@@ -123,7 +134,8 @@ pub async fn snapshot(cx: &CallContext, _: pb::SnapshotRequest) -> Answer<Answer
         let header = Some(header(&frontend, file.revision));
         while file.remaining_bytes > 0 {
             let (blob, remaining_bytes) = (file.read().await.map_err(snapshot_status)?, file.remaining_bytes);
-            let response = pb::SnapshotResponse { header, remaining_bytes, blob, version: VERSION.to_owned() };
+            let version = cluster_version(frontend.etcd_version());
+            let response = pb::SnapshotResponse { header, remaining_bytes, blob, version };
             let sent = timeout(STALL_MAX, sender.send(response)).await;
             sent.map_err(|_| Error::AnswerNotRead).or_status()?.or_status()?;
         }
@@ -152,8 +164,10 @@ pub async fn move_leader(cx: &CallContext, request: pb::MoveLeaderRequest) -> An
     Ok(pb::MoveLeaderResponse { header: cx.header(Revision(0)) })
 }
 
-pub async fn downgrade(_: &CallContext, _: pb::DowngradeRequest) -> Answer<pb::DowngradeResponse> {
-    Err(Status::unimplemented("etcdserver: there is no older version to go back to"))
+/// No release of etcd can open the data, so there is no valid target.
+pub async fn downgrade(_: &CallContext, request: pb::DowngradeRequest) -> Answer<pb::DowngradeResponse> {
+    let cancels = request.action() == pb::downgrade_request::DowngradeAction::Cancel;
+    Err(if cancels { EtcdError::NoDowngrade } else { EtcdError::BadDowngradeTarget }.into())
 }
 
 /// Only the cluster's own errors may be `Unavailable`: etcd's client repeats such a call many times before it shows the reason.

@@ -45,9 +45,10 @@ pub fn answer(
 }
 
 async fn handle(cx: &mut CallContext, rpc: Rpc, request: Bytes, encoding: Encoding) -> Result<Writer, Status> {
+    let allowance = Allowance::for_txn(cx.frontend.limits.requests.txn_ops_max());
     macro_rules! unary {
         ($handler:path) => {
-            Ok(encoding.writer($handler(cx, encoding.parse(request)?).await?))
+            Ok(encoding.writer($handler(cx, encoding.parse_within(request, allowance)?).await?))
         };
     }
     if let Some(checking) = cx.check_login(rpc, &request) {
@@ -112,10 +113,17 @@ async fn handle(cx: &mut CallContext, rpc: Rpc, request: Bytes, encoding: Encodi
 impl Encoding {
     /// Parses the message of a request. In JSON, too, an empty body is an empty message.
     pub fn parse<M: Message + Default + DeserializeOwned + 'static>(self, request: Bytes) -> Result<M, Status> {
+        self.parse_within(request, Allowance::USUAL)
+    }
+
+    fn parse_within<M>(self, request: Bytes, allowance: Allowance) -> Result<M, Status>
+    where
+        M: Message + Default + DeserializeOwned + 'static,
+    {
         let decoded = match self {
             Self::Protobuf => decode::protobuf(request),
             Self::Json if request.trim_ascii().is_empty() => Ok(M::default()),
-            Self::Json => decode::json(&request, Allowance::USUAL),
+            Self::Json => decode::json(&request, allowance),
         };
         decoded.map_err(|error| self.refusal(error))
     }

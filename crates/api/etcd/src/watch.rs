@@ -52,7 +52,7 @@ pub fn open_watch<'a>(frontend: &'a Frontend, call: &'a Call, requests: Requests
         let answers = frontend.watches.open(call, requests.boxed(), listener).await?;
         let (answers, slow_item) =
             flag_slow_items(answers, |answer| answer.as_ref().is_ok_and(|answer| answer.events.is_slow_to_encode()));
-        let (frontend, bytes_max) = (frontend.clone(), frontend.limits.message_bytes_max());
+        let (frontend, bytes_max) = (frontend.clone(), frontend.limits.requests.message_bytes_max());
         let answers = answers.flat_map(move |answer| {
             let header = convert::header(&frontend, Revision(0));
             match answer {

@@ -100,7 +100,7 @@ async fn admit(
 
 /// The longest request. JSON needs more bytes than gRPC, because it encodes bytes as base64.
 pub(super) fn bytes_max(frontend: &Frontend) -> usize {
-    2 * frontend.limits.message_bytes_max()
+    2 * frontend.limits.requests.message_bytes_max()
 }
 
 async fn answer(

@@ -5,7 +5,7 @@
 //! ```text
 //! metrics_port                          # serves the pages on a port of their own
 //! serve                                 # accepts, limits and closes connections
-//! socket                                # counts bytes, and gathers answers into one write
+//! listener socket                       # the ports and Unix sockets; counts bytes, and gathers answers into one write
 //! dispatch idle_timeout                 # routes a request to gRPC, JSON, `/v1` or a page; how long an HTTP/1.1 client may stay silent
 //! host origin step_functions websocket  # refuse unknown host names and web pages; workflows; the JSON gateway over a WebSocket
 //! v1                                    # Quorate's own API
@@ -31,6 +31,7 @@ mod host;
 mod idle_timeout;
 mod json;
 mod known;
+mod listener;
 mod meters;
 mod metrics_port;
 mod offload;
@@ -50,6 +51,7 @@ mod traces;
 pub mod v1;
 mod websocket;
 
+pub use listener::{Listener, ListeningSocket};
 pub use metrics_port::serve_metrics;
 pub use serve::serve;
 pub use tls::{Certificates, ClientTls};

@@ -9,9 +9,10 @@ use quorate_kv::{AlarmKind, Range, Span};
 use serde::Serialize;
 use tonic::body::Body;
 
-use quorate_etcd::{CLUSTER_VERSION, VERSION, errors};
+use quorate_etcd::{cluster_version, errors};
 use quorate_frontend::{Call, Frontend, RangeRequest};
 use quorate_node::keyspace::{Refusal, View};
+use quorate_node::metrics::AsMember;
 
 pub(super) const JSON: &str = "application/json";
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
@@ -53,9 +54,8 @@ pub(super) async fn page(frontend: &Frontend, request: &Request<Incoming>) -> Re
         _ if !get && is_page(path) => response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n"),
         _ if !get => not_found(),
         "/version" => {
-            let versions = serde_json::json!({
-                "etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION, "storage": CLUSTER_VERSION,
-            });
+            let (version, cluster) = (frontend.etcd_version(), cluster_version(frontend.etcd_version()));
+            let versions = serde_json::json!({ "etcdserver": version, "etcdcluster": cluster, "storage": cluster });
             json_response(StatusCode::OK, &versions)
         }
         "/health" => health(frontend, query).await,
@@ -89,8 +89,13 @@ pub(super) async fn metrics(frontend: &Frontend) -> String {
         Err(Refusal::Behind | Refusal::NotMember) => None,
         view => Some(view.unwrap_or_else(|_| frontend.keyspace.published())),
     };
-    let quota_bytes = frontend.mounts.quota_bytes().unwrap_or(frontend.limits.quota_bytes);
-    let mut page = frontend.metrics.page(view.as_ref(), frontend.cluster.member_id, quota_bytes);
+    let member = AsMember {
+        id: frontend.cluster.member_id,
+        version: frontend.etcd_version(),
+        is_learner: frontend.is_learner(),
+        quota_bytes: frontend.quota_bytes(),
+    };
+    let mut page = frontend.metrics.page(view.as_ref(), member);
     for mount in frontend.mounts.all().iter() {
         page.labelled(&[("keyspace", &mount.name)], |page| mount.metrics.put_metrics(page));
     }
@@ -142,7 +147,11 @@ async fn health(frontend: &Frontend, query: Query<'_>) -> Response<Body> {
     let body = serde_json::json!({
         "health": if reason.is_none() { "true" } else { "false" }, "reason": reason.clone().unwrap_or_default(),
     });
-    let status = if reason.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    let (status, counter) = match reason {
+        None => (StatusCode::OK, &frontend.metrics.health_successes),
+        Some(_) => (StatusCode::SERVICE_UNAVAILABLE, &frontend.metrics.health_failures),
+    };
+    counter.inc();
     json_response(status, &body)
 }
 

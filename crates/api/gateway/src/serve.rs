@@ -15,7 +15,6 @@
 //! | HTTP/2 | gets GOAWAY, which names the last call that is answered |
 //! | HTTP/1.1 | its next answer has `connection: close`. An idle one is closed after [`LINGER`], since a request may be on its way |
 
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -27,7 +26,7 @@ use hyper_util::server::conn::auto;
 use quorate_workflow_host::Workflows;
 use rustix::io::Errno;
 use rustix::net::sockopt;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -36,9 +35,9 @@ use super::authority::AuthorityRewriter;
 use super::connection_limit::{ConnectionLimit, ConnectionPermit};
 use super::dispatch::ConnectionService;
 use super::idle_timeout::IdleClock;
+use super::listener::{Accepted, Listener, Listeners, is_aborted_connection};
 use super::service::Services;
 use super::socket::Socket;
-use super::tls::ClientTls;
 use super::websocket::Websocket;
 use quorate_frontend::http2::{SHUTDOWN_GRACE, server_for_clients};
 use quorate_frontend::{Connection, Frontend, LINGER};
@@ -55,28 +54,21 @@ const KERNEL_KEEP_ALIVE: (Duration, Duration, u32) = (Duration::from_secs(120), 
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the server waits before it accepts again when the machine has run out of sockets.
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
-/// How many connections a server that stops still takes from the kernel's queue; more than that queue holds.
-const QUEUED_MAX: usize = 4_096;
 
-/// Serves the clients of `listener` until the node is told to stop, then lets their calls finish.
+/// Serves the clients of `listeners` until the node is told to stop, then lets their calls finish.
 ///
 /// # Errors
-/// When the listener fails.
+/// When a listener fails.
 pub fn serve(
-    listener: TcpListener,
+    listeners: Vec<Listener>,
     frontend: Frontend,
     workflows: Option<Workflows>,
-    tls: Option<ClientTls>,
 ) -> BoxFuture<'static, io::Result<()>> {
-    Box::pin(accept(listener, frontend, workflows, tls)) // boxed, so that the server is compiled here, and not again in each crate that calls it
+    Box::pin(accept(listeners, frontend, workflows)) // boxed, so that the server is compiled here, and not again in each crate that calls it
 }
 
-async fn accept(
-    listener: TcpListener,
-    frontend: Frontend,
-    workflows: Option<Workflows>,
-    tls: Option<ClientTls>,
-) -> io::Result<()> {
+async fn accept(listeners: Vec<Listener>, frontend: Frontend, workflows: Option<Workflows>) -> io::Result<()> {
+    let mut listeners = Listeners::register(listeners)?;
     // Response headers contain the configuration, so the gateway asks for it first. A keyspace that cannot answer yet is served all the
     // same, because serializable reads and health checks do not need the configuration.
     if let Err(error) = frontend.leader.status().await {
@@ -91,17 +83,18 @@ async fn accept(
     let mut stopping = pin!(frontend.stop.begun());
     let mut server = server_for_clients();
     server.http1().header_read_timeout(HEAD_TIMEOUT);
-    let gateway = Gateway { server, services: Services::new(frontend, workflows), limit, tls };
+    server.http2().max_concurrent_streams(frontend.limits.streams_max);
+    let gateway = Gateway { server, services: Services::new(frontend, workflows), limit };
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
             biased;
             () = &mut stopping => break,
             Some(_) = connections.join_next(), if !connections.is_empty() => continue,
-            accepted = listener.accept() => accepted,
+            accepted = listeners.accept() => accepted,
         };
         match accepted {
-            Ok((socket, address)) => gateway.spawn(socket, address, &mut connections),
+            Ok(accepted) => gateway.spawn(accepted, &mut connections),
             Err(error) if is_aborted_connection(&error) => {}
             Err(error) if is_out_of_resources(&error) => {
                 turn_away(&error, &"unknown", &metrics);
@@ -110,41 +103,14 @@ async fn accept(
             Err(error) => return Err(error),
         }
     }
-    for (socket, address) in close(listener)? {
-        gateway.spawn(socket, address, &mut connections);
+    for accepted in listeners.close()? {
+        gateway.spawn(accepted, &mut connections);
     }
     let all_ended = async { while connections.join_next().await.is_some() {} };
     if timeout(SHUTDOWN_GRACE, all_ended).await.is_err() {
         tracing::debug!("calls that did not end in time are cut");
     }
     Ok(()) // connections and background tasks that are left end when their sets are dropped
-}
-
-/// Closes the listener, and returns the connections that waited in its queue, which the kernel would reset.
-fn close(listener: TcpListener) -> io::Result<Vec<(TcpStream, SocketAddr)>> {
-    let listener = listener.into_std()?; // tokio would not look at the queue before its next event
-    let mut queued = Vec::new();
-    for _ in 0..QUEUED_MAX {
-        match listener.accept() {
-            Ok(accepted) => queued.push(accepted),
-            Err(error) if is_aborted_connection(&error) => {}
-            Err(_) => break, // the queue is empty, or there are no files left
-        }
-    }
-    drop(listener);
-    let register = |(socket, address): (std::net::TcpStream, _)| {
-        socket.set_nonblocking(true)?;
-        Ok((TcpStream::from_std(socket)?, address))
-    };
-    queued.into_iter().map(register).collect()
-}
-
-/// Whether the connection failed before the server accepted it.
-fn is_aborted_connection(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset | io::ErrorKind::Interrupted
-    )
 }
 
 /// Whether the machine is out of file descriptors or memory, which may be free again later.
@@ -173,24 +139,23 @@ struct Gateway {
     server: auto::Builder<TokioExecutor>,
     services: Services,
     limit: ConnectionLimit,
-    tls: Option<ClientTls>,
 }
 
 impl Gateway {
     /// Serves a new connection in a task of its own, unless there are too many.
-    fn spawn(&self, socket: TcpStream, address: SocketAddr, connections: &mut JoinSet<()>) {
+    fn spawn(&self, accepted: Accepted, connections: &mut JoinSet<()>) {
         match self.limit.acquire() {
-            Ok(permit) => drop(connections.spawn(admit(self.clone(), permit, socket, address))),
-            Err(full) => turn_away(&full, &address, &self.services.frontend().metrics),
+            Ok(permit) => drop(connections.spawn(admit(self.clone(), permit, accepted))),
+            Err(full) => turn_away(&full, &accepted.address, &self.services.frontend().metrics),
         }
     }
 }
 
 /// Does the handshake if the port has TLS, and serves the client for as long as its certificate is trusted.
-async fn admit(gateway: Gateway, _permit: ConnectionPermit, socket: TcpStream, address: SocketAddr) {
+async fn admit(gateway: Gateway, _permit: ConnectionPermit, Accepted { socket, address, tls }: Accepted) {
     // Without `TCP_NODELAY`, small answers wait for the client's acknowledgements. A socket that refuses the option works, but more slowly.
     let _ = (socket.set_nodelay(true), keep_alive(&socket));
-    let Some(tls) = &gateway.tls else {
+    let Some(tls) = tls else {
         let connection = Connection { address, is_tls: false, common_name: None };
         return serve_connection(gateway, Stream::Plain(socket), connection).await;
     };

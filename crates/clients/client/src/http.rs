@@ -15,8 +15,8 @@ use crate::endpoint;
 use crate::failover::Miss;
 use crate::security::{LOGIN_PATH, Security, asks_for_login};
 
-/// The longest answer that is read: a list of as many nodes as gossip knows.
-pub(crate) const ANSWER_BYTES_MAX: usize = 16 << 20;
+/// The longest answer that is read: a change with the largest value and the one before, in base64.
+pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// How long a node may take to accept a connection and show that it runs.
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 /// The least time that a node gets to check a password.

@@ -41,5 +41,5 @@ pub use session::Session;
 pub use snapshot::SnapshotStream;
 pub use watch::{Watch, WatchStream};
 
-/// The longest message that a session or a watch reads from a node.
-const MESSAGE_BYTES_MAX: usize = 16 << 20;
+/// The longest message that a session or a watch reads from a node: more than two of the largest values.
+const MESSAGE_BYTES_MAX: usize = 40 << 20;

@@ -11,6 +11,8 @@ use tokio::signal::unix::{SignalKind, signal};
 const LEVEL: &str = "QUORATE_LOG_LEVEL";
 const FORMAT: &str = "QUORATE_LOG_FORMAT";
 const SLOW_REQUEST: &str = "QUORATE_LOG_SLOW_REQUEST";
+/// The default of `--log-slow-request`.
+pub const SLOW_REQUEST_DEFAULT: Duration = Duration::from_secs(1);
 /// How long SIGUSR1 turns `debug` on.
 const DEBUG_BY_SIGNAL: Duration = Duration::from_secs(600);
 

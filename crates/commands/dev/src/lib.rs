@@ -30,7 +30,7 @@ mod tour;
 mod tunnel;
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -103,6 +103,7 @@ const NODE_COUNT: u16 = 3;
   quorate dev --ephemeral            data thrown away at the end
   quorate dev --tls                  with certificates of its own; prints how to use them
   quorate dev --nodes 1 --port 4001  one node on port 4001
+  quorate dev --listen 0.0.0.0       other machines reach it, as a container needs
   quorate dev --database shop=postgresql://ann@localhost/shop
                                      workflows may commit to this database
   quorate dev --aws-endpoint http://127.0.0.1:5000 --lambda-endpoint http://127.0.0.1:3001
@@ -127,6 +128,9 @@ pub struct DevArgs {
     /// other nodes. It is at most 15000, so that the ports of five nodes stay below 65536.
     #[arg(long, default_value_t = PORT, value_parser = first_port)]
     port: u16,
+    /// Listen for clients on this address, like 0.0.0.0 in a container. Without --tls, anybody who reaches it may do anything.
+    #[arg(long, value_name = "IP", conflicts_with = "jlb")]
+    listen: Option<IpAddr>,
     /// How a new cluster replicates its default keyspace. Later starts keep it.
     #[arg(long, value_name = "KIND", conflicts_with_all = ["demo", "jlb"])]
     default_keyspace: Option<DefaultKeyspace>,
@@ -174,6 +178,9 @@ async fn run_cluster(args: DevArgs) -> anyhow::Result<()> {
         bail!("the demo's workflows are in the account {DEFAULT_ACCOUNT}: start it with --unset account_id");
     }
     check_ports(&members)?;
+    if let Some(ip) = args.listen.filter(|ip| !ip.is_loopback() && !args.tls) {
+        mention!("warning: anybody who reaches {ip} may read and write all keys, and cause faults");
+    }
     let key = existing_key(&node_files).unwrap_or_else(GossipKey::drawn);
     let tls = args.tls.then(|| DevCertificates::prepare(&data)).transpose()?;
     let demo = args.demo.then(|| Demo::new(&members)).transpose()?.map(Rc::new);
@@ -376,6 +383,14 @@ fn member(args: &DevArgs, at: u16) -> MemberConfig {
     }
 }
 
+/// Where a node listens with `--listen`. `dev` itself reaches it on loopback.
+fn client_urls(args: &DevArgs, me: &MemberConfig, ip: IpAddr) -> Vec<String> {
+    let loopback: SocketAddr = me.client.parse().expect("we wrote the address ourselves");
+    let addresses = [Some(SocketAddr::new(ip, loopback.port())), Some(loopback).filter(|_| !ip.is_unspecified())];
+    let scheme = if args.tls { "https" } else { "http" };
+    addresses.into_iter().flatten().map(|address| format!("{scheme}://{address}")).collect()
+}
+
 fn check_ports(members: &[MemberConfig]) -> anyhow::Result<()> {
     for address in members.iter().flat_map(|member| [&member.client, &member.peer]) {
         let address: SocketAddr = address.parse().expect("we wrote the address ourselves");
@@ -424,6 +439,8 @@ fn write_config(args: &DevArgs, home: &Home, members: &[MemberConfig], me: &Memb
         cluster: format!("dev-{}", members.len()),
         node: me.id,
         data: folder.clone(),
+        listen_client_urls: args.listen.map(|ip| client_urls(args, me, ip)).unwrap_or_default(),
+        insecure: args.listen.is_some(),
         client_tls: tls.as_ref().map(DevCertificates::server).unwrap_or_default(),
         gossip_keys: vec![*key],
         peer_tls: PeerTlsConfig { secret: tls.as_ref().map(|_| (*key).into()), ..PeerTlsConfig::default() },

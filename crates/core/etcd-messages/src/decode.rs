@@ -43,6 +43,13 @@ impl Allowance {
     /// For requests that hold their data as texts or bytes.
     pub const USUAL: Self = Self { parts: 32_768, bytes_per_part: 64 };
 
+    /// For JSON that may be a transaction with so many entries in each of its three lists.
+    #[must_use]
+    pub fn for_txn(ops_max: usize) -> Self {
+        const PARTS_OF_ENTRY: usize = 8;
+        Self { parts: Self::USUAL.parts.max(3 * PARTS_OF_ENTRY * ops_max), ..Self::USUAL }
+    }
+
     /// Refuses JSON with too many parts. It need not be valid.
     ///
     /// # Errors

@@ -7,10 +7,20 @@ pub mod decode;
 pub mod metadata;
 pub mod rpc;
 
-/// The version of etcd that clients are told, and compare: they turn features on from 3.5.13.
-pub const VERSION: &str = "3.5.13";
-/// The version of etcd's cluster protocol that clients are told.
-pub const CLUSTER_VERSION: &str = "3.5.0";
+/// The version of etcd that clients are told, unless a node is configured with an older one.
+pub const VERSION: &str = "3.7.0";
+
+/// The major and the minor number of a version, like `3.7`.
+#[must_use]
+pub fn series(version: &str) -> &str {
+    version.rsplit_once('.').map_or(version, |(series, _)| series)
+}
+
+/// The version that etcd tells for its cluster and its storage, like `3.7.0`.
+#[must_use]
+pub fn cluster_version(version: &str) -> String {
+    format!("{}.0", series(version))
+}
 
 /// Versions of keys and their changes.
 #[allow(missing_docs, clippy::all, clippy::pedantic)]

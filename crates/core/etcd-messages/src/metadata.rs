@@ -6,6 +6,8 @@ pub const TOKEN: &str = "token";
 pub const HAS_LEADER: &str = "hasleader";
 /// In a request: the operation id, which makes it safe to send a write again.
 pub const OPERATION_ID: &str = "quorate-operation-id";
+/// In a request for the status: the client takes the revision 0 from a node that knows none yet.
+pub const TAKES_NO_REVISION: &str = "quorate-takes-no-revision";
 /// In an error: advice on what to do next, if the text does not say it.
 pub const ADVICE: &str = "quorate-advice";
 /// In an error: nothing was done, and another node may be able to serve the request.

@@ -121,6 +121,10 @@ features! {
     UserSerials: 15, StoredData;
     /// Sagas go on after their pivot; `AtMostOnce`; heartbeats of undos.
     FourthExecutions: 15, StoredData;
+    /// etcd's calls add and promote learners, and resize the default chain. Nodes publish their names and URLs.
+    EtcdMembers: 15, StoredData;
+    /// The cluster holds the limits of requests.
+    RequestLimits: 15, StoredData;
     /// Nodes pass on renewals of leases, alarms, checksums, compactions and reads of versions.
     RoutedRequests: 15, Messages;
 }

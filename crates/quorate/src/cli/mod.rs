@@ -11,6 +11,7 @@ pub(crate) mod run;
 pub(crate) mod store;
 pub(crate) mod users;
 pub(crate) mod workflows;
+mod yaml;
 
 /// Set in the environment of a node that has to end when the process that started it ends.
 pub const DIE_WITH_PARENT: &str = "QUORATE_DIE_WITH_PARENT";

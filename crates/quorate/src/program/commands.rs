@@ -15,7 +15,7 @@ use crate::cli::operate::{
 };
 use crate::cli::prove::{self, latency};
 use crate::cli::proxy::{self, proxies, rollout, service, targets};
-use crate::cli::run::{dev_node, serve};
+use crate::cli::run::{dev_node, etcd, serve};
 use crate::cli::store::{browse, elect, key, keys, keyspace, lease, lock, txn, version, watch};
 use crate::cli::users::{self, role};
 use crate::cli::workflows::{self, commit, worker};
@@ -37,6 +37,8 @@ pub enum Command {
     DevHolder(quorate_dev::HolderArgs),
     /// Run one node.
     Serve(Box<Server<serve::ServeArgs>>),
+    /// Run one node with etcd's flags, variables or YAML file.
+    Etcd(etcd::EtcdArgs),
     /// Read keys.
     Get(WithArgs<keys::GetArgs>),
     /// Write a key.
@@ -144,8 +146,8 @@ pub enum Command {
     Events(WithArgs<events::EventsArgs>),
     /// Collect what all nodes know about themselves in one file, without secrets or values.
     Debug(WithVerb<debug::DebugCommand>),
-    /// Make keys that spread evenly over shards, or over the places of an object store.
-    Key(Local<key::KeyCommand>),
+    /// Export keys as a file and import it; make keys that spread evenly over shards.
+    Key(WithVerb<key::KeyCommand>),
     /// Show the clocks that locks and leases are counted on.
     Time(WithVerb<time::TimeCommand>),
     /// Measure how long operations take on this machine, from a register to a disk.
@@ -275,6 +277,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         Command::DevNode(flags) => dev_node::run(&flags.args),
         Command::DevHolder(args) => block_on(quorate_dev::hold(args)),
         Command::Serve(flags) => serve::run(&flags.args),
+        Command::Etcd(args) => etcd::run(&args),
         Command::Get(WithArgs { remote, args }) => block_on(keys::get(&remote, args)),
         Command::Put(WithArgs { remote, args }) => block_on(keys::put(&remote, args)),
         Command::Del(WithArgs { remote, args }) => block_on(keys::del(&remote, args)),
@@ -317,7 +320,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         Command::Egress(flags) => block_on(machine(&flags.remote, Role::Egress, &flags.args)),
         Command::Import(args) => block_on(import::run(args)),
         Command::Bench(args) => block_on(quorate_bench::run(args)),
-        Command::Key(Local { verb, output }) => key::run(&verb, output),
+        Command::Key(WithVerb { remote, verb }) => block_on(key::run(&remote, verb)),
         Command::Wal(Local { verb, output }) => wal::run(&verb, output),
         Command::Check(Local { verb, output }) => prove::check(verb, output),
         Command::Simulate(Local { verb, output }) => prove::simulate_command(verb, output),

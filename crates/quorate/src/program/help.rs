@@ -6,7 +6,7 @@ use clap::Command;
 
 /// Each heading with its commands, in the order in which they are shown.
 pub const GROUPS: [(&str, &[&str]); 9] = [
-    ("Run", &["dev", "tour", "fault", "serve"]),
+    ("Run", &["dev", "tour", "fault", "serve", "etcd"]),
     (
         "Store",
         &[

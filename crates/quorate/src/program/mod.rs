@@ -6,6 +6,7 @@ mod leading_flags;
 mod man;
 
 use std::ffi::OsString;
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser};
@@ -55,7 +56,7 @@ fn program() -> clap::Command {
 
 fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
     let mut program = program();
-    let mut words = leading_flags::moved(&program, words);
+    let mut words = leading_flags::moved(&program, &with_command_of_name(words));
     if let [_, only] = &mut words[..]
         && only == "version"
     {
@@ -65,9 +66,21 @@ fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut program))
 }
 
+/// Under the name `etcd`, the program is `quorate etcd`. A node that starts itself or a helper names the command.
+fn with_command_of_name(words: &[OsString]) -> Vec<OsString> {
+    let is_etcd = words.first().is_some_and(|path| Path::new(path).file_name().is_some_and(|name| name == "etcd"));
+    let has_command = words.get(1).is_some_and(|word| word == "etcd" || word == "jsonata-worker");
+    let mut words = words.to_vec();
+    if is_etcd && !has_command {
+        words.insert(1, "etcd".into());
+    }
+    words
+}
+
 fn run_with_log(command: Command) -> anyhow::Result<()> {
     match command.log_settings() {
         Some(settings) => log::start(settings)?,
+        None if matches!(command, Command::Etcd(_)) => {} // it starts the log when it has read etcd's settings
         None => quorate_logging::start_unbuffered(),
     }
     run(command)

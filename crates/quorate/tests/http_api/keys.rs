@@ -133,7 +133,8 @@ async fn a_key_dies_with_its_lease() {
 
 #[tokio::test]
 async fn an_error_says_which_side_must_act_and_what_to_do() {
-    let limits = Limits { request_bytes_max: 1_000, ..Limits::default() };
+    let bounds = quorate_node::config::Bounds { request_bytes_max: Some(1_000), ..Default::default() };
+    let limits = Limits { requests: quorate_frontend::RequestLimits::of(&bounds), ..Limits::default() };
     let server = start_with(1, limits).await;
     get(&server, "/v1/kvs").await.refuses(404, "/v1/openapi.json");
     get(&server, "/v1/kv/").await.refuses(404, "there is no /v1/kv/");

@@ -46,7 +46,8 @@ pub async fn start_with(head: u64, limits: Limits) -> Server {
     let members = vec![Member { id: 7, name: "one".into(), peer_urls: vec![], client_urls: vec![url.clone()] }];
     let cluster = Cluster { name: "test".to_owned(), keyed: false, id: 9, member_id: 7, members };
     let frontend = Frontend::new(keyspace.clone(), cluster, limits, metrics, NodeParts::default());
-    tokio::spawn(quorate_gateway::serve(listener, frontend.clone(), None, None));
+    let socket = quorate_gateway::ListeningSocket::Tcp(listener.into_std().expect("it is open"));
+    tokio::spawn(quorate_gateway::serve(vec![quorate_gateway::Listener { socket, tls: None }], frontend.clone(), None));
     let channel = Endpoint::from_shared(url).expect("a URL").connect().await.expect("it listens");
     Server { address, channel, keyspace, frontend }
 }

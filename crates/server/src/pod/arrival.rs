@@ -5,7 +5,7 @@
 //! | has a configuration | | resumes as that node. It needs neither Kubernetes nor other pods |
 //! | has that of a node that was leaving | the cluster gives it another number | empties the folder, and joins |
 //! | is empty | it is a founder, and has never claimed a first start | claims it, and founds the cluster |
-//! | is empty | the same, but the cluster begins from a backup | the first pod claims for all three and restores it; the others join |
+//! | is empty | the same, but the cluster begins from a backup, or with one pod | the first pod claims for all three, and restores or founds it; the others join |
 //! | is empty | anything else | asks the founders for its number: it joins, or returns after a lost volume |
 //!
 //! **Why there is no second cluster.** A founder founds only after it has put its claim into a ConfigMap, which outlives all volumes. It
@@ -28,8 +28,8 @@ use tokio::time::Instant;
 
 use super::kubernetes::{self, Claims};
 use super::volume::{self, FOUNDER, LEAVING};
-use super::{FOUNDER_COUNT, Pod, RETRY_DELAY, security_of};
-use crate::{Overrides, Report};
+use super::{FOUNDER_COUNT, Pod, RETRY_DELAY};
+use crate::{Arrived, Overrides, Report, security_of};
 
 /// How long a new pod leaves the next number to the pod before it.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(20);
@@ -37,12 +37,6 @@ const TURN_WAIT_MAX: Duration = Duration::from_secs(20);
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// After a restore, no revision or fence is used again unless more than this was written since the backup.
 const BUMP: Bump = Bump { bump_revision: Some(1_000_000_000), mark_compacted: true };
-
-/// The node's configuration, which is in its data folder, and whether the node founds the cluster.
-pub(crate) struct Arrived {
-    pub config: Config,
-    pub may_found: bool,
-}
 
 /// Does what the table says, and waits for as long as that takes. `path` is the file that all pods share.
 pub(crate) async fn arrive(pod: &Pod, path: &Path, overrides: &Overrides) -> anyhow::Result<Arrived> {
@@ -144,9 +138,10 @@ async fn try_first_start(pod: &Pod, shared: &Config, claim: &str, after: Option<
     if pod.is_founder() {
         let (claims, key) = (Claims::read(&pod.founders.name).await?, claim_key(&config, pod.ordinal));
         let source = pod.founders.restore_from.as_deref();
-        let keys = if source.is_some() { claim_keys(&config) } else { vec![key] };
-        if source.is_some() && pod.ordinal > 0 {
-            advice = ". The first pod may still be restoring the backup";
+        let begins_alone = source.is_some() || pod.founders.begins_alone;
+        let keys = if begins_alone { claim_keys(&config) } else { vec![key] };
+        if begins_alone && pod.ordinal > 0 {
+            advice = ". The first pod may still be founding the cluster, or restoring the backup";
         } else if keys.iter().any(|key| claims.get(key).is_some_and(|claimed| claimed != claim)) {
             advice = LOST_ADVICE;
         } else if let Err(error) = bootstrap::ask_whether_it_founds(&config, &security_of(&config)?).await {

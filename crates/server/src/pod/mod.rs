@@ -17,14 +17,12 @@ mod volume;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use quorate_node::config::{Config, MemberConfig};
-use quorate_runtime::net::Security;
+use quorate_node::config::MemberConfig;
+use quorate_node::responder::FOUNDER_COUNT;
 
 pub(crate) use arrival::arrive;
 pub(crate) use departure::until_stopped;
 
-/// So many pods found a cluster. A StatefulSet with fewer is only paused, and none of its nodes leaves.
-const FOUNDER_COUNT: u32 = 3;
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
 /// The pause before a pod asks Kubernetes or other pods again.
@@ -39,6 +37,8 @@ pub struct StatefulSet {
     pub domain: String,
     /// The cluster from whose newest backup this one begins.
     pub restore_from: Option<String>,
+    /// Whether the first pod founds the cluster without the next two.
+    pub begins_alone: bool,
 }
 
 /// This pod.
@@ -80,18 +80,12 @@ impl Pod {
     fn first_members(&self) -> (u32, Vec<MemberConfig>) {
         let founders = (0..FOUNDER_COUNT).map(|ordinal| self.member(&self.founders.name, ordinal, ordinal + 1));
         if self.is_founder() {
-            return (self.ordinal + 1, founders.collect());
+            let count = if self.founders.begins_alone && self.ordinal == 0 { 1 } else { FOUNDER_COUNT };
+            return (self.ordinal + 1, founders.take(count as usize).collect());
         }
         let id = FOUNDER_COUNT + 1;
         (id, founders.chain([self.member(&self.set, self.ordinal, id)]).collect())
     }
-}
-
-/// The settings with which the node of `config` dials.
-fn security_of(config: &Config) -> anyhow::Result<Security> {
-    let security = Security::default();
-    security.set(quorate_node::peer_tls::check(config)?);
-    Ok(security)
 }
 
 #[cfg(test)]
@@ -100,7 +94,12 @@ mod tests {
 
     #[test]
     fn only_the_first_three_pods_of_one_set_are_founders() {
-        let set = StatefulSet { name: "my-db".into(), domain: "nodes.ns.svc".into(), restore_from: None };
+        let set = StatefulSet {
+            name: "my-db".into(),
+            domain: "nodes.ns.svc".into(),
+            restore_from: None,
+            begins_alone: false,
+        };
         let me = |host| {
             let pod = Pod::named(host, set.clone()).ok()?;
             let (id, members) = pod.first_members();

@@ -19,6 +19,11 @@ use core::time::Duration;
 
 use quorate_model::{Feature, NodeId, wire_enum, wire_struct};
 
+/// The highest lower bound for timeouts.
+pub(crate) const FAILOVER_MIN_MAX: Duration = Duration::from_secs(2);
+/// The silence that a member may keep in any case.
+pub(crate) const SILENCE_ALLOWED: Duration = Duration::from_millis(150);
+
 /// The most values from one source: four for each of the 1,024 keyspaces that a cluster may have.
 pub const VALUES_LEN_MAX: usize = 4_096;
 
@@ -43,6 +48,10 @@ pub enum Setting {
     Rate,
     /// Whether the writes of a chain wait for its distant members too. From feature level 15 on.
     WaitForDistant,
+    /// The most entries in each list of a transaction. From [`Feature::RequestLimits`] on.
+    TxnOps,
+    /// The largest request. From [`Feature::RequestLimits`] on.
+    RequestBytes,
 }
 
 /// What a value holds for.
@@ -78,6 +87,8 @@ pub enum Value {
     Switch(bool),
     /// A number of requests in each second.
     PerSecond(u32),
+    /// Any other number.
+    Count(u32),
 }
 
 /// The values from one source.
@@ -147,6 +158,7 @@ impl Key {
     pub fn level(&self) -> u32 {
         match self.setting {
             Setting::WaitForDistant => Feature::Mesh.level(),
+            Setting::TxnOps | Setting::RequestBytes => Feature::RequestLimits.level(),
             Setting::Rate => Feature::Tenants.level(),
             _ if self.user().is_some() => Feature::Tenants.level(),
             _ => Feature::ClusterSettings.level(),
@@ -169,10 +181,20 @@ impl Settings {
         self.get(&Key::of_cluster(setting), &Values::new())?.0.time()
     }
 
-    /// The operator's lower bound for leases and timeouts; `None` if the cluster has none, and the node's own file decides.
+    /// The lower bound for leases and timeouts; `None` if the cluster has none, and the node's own file decides. A node is silent while it
+    /// applies a request, so raised limits of requests raise this too.
     #[must_use]
     pub fn failover_min(&self) -> Option<Duration> {
-        self.time(Setting::FailoverMin)
+        const MICROS_PER_OP: u64 = 100;
+        const BYTES_PER_MICRO: u64 = 16;
+        let limits = [Setting::TxnOps, Setting::RequestBytes].into_iter();
+        let micros = limits.map(|setting| match self.get(&Key::of_cluster(setting), &Values::new()) {
+            Some((Value::Count(count), _)) => u64::from(count) * MICROS_PER_OP,
+            Some((Value::Bytes(bytes), _)) => bytes / BYTES_PER_MICRO,
+            _ => 0,
+        });
+        let longest_request = Duration::from_micros(micros.sum()).min(FAILOVER_MIN_MAX);
+        self.time(Setting::FailoverMin).max(Some(longest_request).filter(|time| *time > SILENCE_ALLOWED))
     }
 
     /// The value that more files have than any other. Among equals, the adopted one wins.
@@ -196,6 +218,8 @@ wire_enum! { Setting, "setting",
     7 => WorkflowRetention,
     8 => Rate,
     9 => WaitForDistant,
+    10 => TxnOps,
+    11 => RequestBytes,
 }
 
 // The first two tags are those of the `Option` that earlier releases have here.
@@ -213,6 +237,7 @@ wire_enum! { Value, "value of a setting",
     3 => Revisions(count),
     4 => Switch(is_on),
     5 => PerSecond(count),
+    6 => Count(count),
 }
 
 wire_struct!(Settings { commanded, adopted, files });

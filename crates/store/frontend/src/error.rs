@@ -136,7 +136,7 @@ table! {
     /// A lease with this id exists already.
     LeaseExists: "lease already exists";
     /// The request is larger than a record of the log may be.
-    RequestTooLarge: "request is too large", "A request may have 1.5 MiB: write it in parts";
+    RequestTooLarge: "request is too large", "Write it in parts, or raise `request_bytes_max` from 1.5 MiB: `quorate settings show`";
     /// A transaction or a deletion reads more than one request is allowed to.
     ReadsTooMuch: "request is too large: it reads too much at once: nothing was done; read less in a transaction, or outside of it, and \
          delete without asking for what was there";

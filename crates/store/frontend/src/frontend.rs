@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use quorate_node::config::Config;
+use quorate_node::config::{Config, ETCD_VERSION};
 use quorate_node::keyspace::{Keyspace, Message};
 use quorate_node::membership::Membership;
 use quorate_node::metrics::Metrics;
@@ -132,6 +132,7 @@ impl Frontend {
             silent_links: exchange.as_ref().map(Exchange::silent_links),
             delays: exchange.as_ref().map(Exchange::delays),
             has_caught_up: false.into(),
+            request_limits: limits.requests.clone(),
         });
         let leader = Arc::new(LeaderStatus::new(topology.clone(), metrics.clone()));
         let peers = Arc::new(Peers::new(topology.clone(), exchange));
@@ -142,7 +143,6 @@ impl Frontend {
             leader: leader.clone(),
             auth: auth.clone(),
             stop: stop.clone(),
-            request_bytes_max: limits.request_bytes_max,
         };
         let router = Arc::new(Router::new(local, topology.clone(), peers.clone()));
         let gate = Arc::new(Gate {
@@ -157,7 +157,6 @@ impl Frontend {
             router: router.clone(),
             internals: internals.clone(),
             metrics: metrics.clone(),
-            request_bytes_max: limits.request_bytes_max,
         };
         Self(Arc::new(Roles {
             users: Users { auth: auth.clone(), topology: topology.clone(), peers: peers.clone() },
@@ -229,6 +228,27 @@ impl Frontend {
             };
             tokio::join!(follow_leader, self.stores.run());
         })
+    }
+}
+
+impl Roles {
+    /// The version of etcd that clients are told.
+    #[must_use]
+    pub fn etcd_version(&self) -> &str {
+        self.config.as_deref().map_or(ETCD_VERSION, Config::etcd_version)
+    }
+
+    /// Whether etcd's API calls this node a learner.
+    #[must_use]
+    pub fn is_learner(&self) -> bool {
+        let (state, me) = (self.topology.state(), self.cluster.me());
+        state.nodes.contains_key(&me) && state.is_learner(me)
+    }
+
+    /// The quota of the default keyspace; 0 is none.
+    #[must_use]
+    pub fn quota_bytes(&self) -> u64 {
+        self.mounts.quota_bytes().unwrap_or(self.limits.quota_bytes)
     }
 }
 

@@ -69,7 +69,7 @@ pub use frontend::{Frontend, NodeParts, Roles};
 pub use internal::{Internal, Internals};
 pub use journals::Journals;
 pub use keys::Keys;
-pub use limits::{AnswerSender, Answers, Limits, MemoryPermit, http2, offload, offload_message};
+pub use limits::{AnswerSender, Answers, Limits, MemoryPermit, RequestLimits, http2, offload, offload_message};
 pub use removal::{RemovalError, Removals};
 pub use request::{
     BranchRequest, Call, Checksum, Connection, Deleted, Events, Fits, Granted, History, HistoryRequest,

@@ -68,6 +68,11 @@ impl Removals {
         })
     }
 
+    /// Waits until a node that is being removed holds nothing any more, and the cluster has forgotten it.
+    pub async fn until_removed(&self, node: NodeId) {
+        let _ = self.topology.mounts.directory().wait_for(|it| it.state.was_removed(node)).await; // or this node stops
+    }
+
     async fn up(&self, state: &State) -> BTreeSet<NodeId> {
         let begun = state.nodes.iter().filter(|(_, known)| known.has_begun());
         let nodes: Vec<_> = begun.map(|(node, _)| *node).collect();

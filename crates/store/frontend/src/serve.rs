@@ -12,6 +12,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use quorate_kv::{Command, Done};
 use quorate_model::{NodeId, Wire};
+use quorate_node::config::REQUEST_BYTES_MAX;
 use quorate_node::keyspace::Message;
 use quorate_runtime::net::{Exchange, Stream};
 use quorate_runtime::recorder;
@@ -29,6 +30,9 @@ use crate::peers::{
 use crate::request::{Call, RangeReply, Reply, Request, WatchAnswer, are_slow_to_encode, is_txn_slow_to_encode};
 use crate::resharder::RESHARD_BYTES_MAX;
 use crate::survey::Respondent;
+
+/// The longest request of another node, whose limits may be higher than ours for a moment.
+const FORWARDED_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX as usize + RESHARD_BYTES_MAX;
 
 /// Answers the requests of other nodes until this node is told to stop, then lets the running requests finish. Watches, observed elections
 /// and waits for locks end at once, since they continue at another member.
@@ -66,8 +70,9 @@ async fn serve_connection(
     let refused = exchange.until_refused(node, &stream);
     let stream = exchange.metered(node, stream);
     let service = service_fn(move |request| {
-        let (frontend, is_peer) = (frontend.clone(), exchange.is_peer(node));
-        let respondent = respondent.clone();
+        // A removed node keeps its links until it has learned of its removal, and must not serve its clients through them.
+        let is_peer = exchange.is_peer(node) && !frontend.topology.state().was_removed(node);
+        let (frontend, respondent) = (frontend.clone(), respondent.clone());
         async move {
             let answered = if is_peer {
                 answer(frontend, respondent, request).await
@@ -101,7 +106,7 @@ async fn answer(
     request: HttpRequest<Incoming>,
 ) -> Result<Response<Body>, StatusCode> {
     let (head, body) = request.into_parts();
-    let mut messages = Messages::of(body, frontend.limits.message_bytes_max() + RESHARD_BYTES_MAX);
+    let mut messages = Messages::of(body, FORWARDED_BYTES_MAX);
     let answers = match head.uri.path() {
         REQUEST => {
             let (call, request) = first(&mut messages).await?;

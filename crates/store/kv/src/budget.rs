@@ -35,8 +35,8 @@ const WORTH: usize = 4;
 
 /// A key and its value take at least this many bytes in an answer besides their own.
 const KV_BYTES_MIN: usize = 6;
-/// About the longest value that fits one request.
-const VALUE_BYTES_MAX: usize = 3 << 19;
+/// The longest value that the estimates of costs assume, which is the default limit of a request.
+pub const VALUE_BYTES_MAX: usize = 3 << 19;
 
 /// How many whole pages of 4 KiB these bytes fill. To move a page takes about as long as to change a key.
 pub(crate) fn pages(bytes: usize) -> u32 {

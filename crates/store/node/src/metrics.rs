@@ -8,7 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_etcd_messages::rpc::{Kind, Rpc};
-use quorate_etcd_messages::{CLUSTER_VERSION, VERSION};
+use quorate_etcd_messages::series;
 use quorate_metrics::{Counter, Gauge, Histogram, Page};
 
 use crate::figures::Figures;
@@ -36,10 +36,28 @@ const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
+/// From so long on, etcd counts a write and a read as slow.
+const SLOW_WRITE: Duration = Duration::from_millis(100);
+const SLOW_READ: Duration = Duration::from_millis(500);
+
+/// This node as a member of etcd.
+#[derive(Clone, Copy, Debug)]
+pub struct AsMember<'a> {
+    /// Its id.
+    pub id: u64,
+    /// The version that clients are told.
+    pub version: &'a str,
+    /// Whether etcd's list calls it a learner.
+    pub is_learner: bool,
+    /// The quota of the default keyspace; 0 is none.
+    pub quota_bytes: u64,
+}
+
 #[derive(Debug, Default)]
 struct Calls {
     started: Counter,
     handled: [Counter; CODES.len()],
+    time: Histogram,
 }
 
 type Source = Box<dyn Fn(&mut Page) + Send + Sync>;
@@ -63,6 +81,10 @@ pub struct Metrics {
     pub slow_watchers: Gauge,
     /// Watch streams.
     pub watch_streams: Gauge,
+    /// Requests for `/health` that found the node healthy.
+    pub health_successes: Counter,
+    /// Those that did not.
+    pub health_failures: Counter,
     /// Branches of transactions that need a person.
     pub branches_in_doubt: AtomicUsize,
     /// The main figures of the last minutes.
@@ -71,7 +93,10 @@ pub struct Metrics {
     pub(crate) first_loop: LoopMetrics,
     pub(crate) read_time: Histogram,
     pub(crate) write_time: Histogram,
+    slow_reads: Counter,
+    slow_writes: Counter,
     has_leader: AtomicBool,
+    head: AtomicU64,
     leader_changes: Counter,
     log_index: AtomicU64,
     applied_index: AtomicU64,
@@ -99,12 +124,17 @@ impl Default for Metrics {
             watchers: Gauge::default(),
             slow_watchers: Gauge::default(),
             watch_streams: Gauge::default(),
+            health_successes: Counter::default(),
+            health_failures: Counter::default(),
             branches_in_doubt: AtomicUsize::new(0),
             figures: Figures::default(),
             first_loop: LoopMetrics::default(),
             read_time: Histogram::default(),
             write_time: Histogram::default(),
+            slow_reads: Counter::default(),
+            slow_writes: Counter::default(),
             has_leader: AtomicBool::new(false),
+            head: AtomicU64::new(0),
             leader_changes: Counter::default(),
             log_index: AtomicU64::new(0),
             applied_index: AtomicU64::new(0),
@@ -134,12 +164,17 @@ impl Metrics {
         }
     }
 
-    /// Counts the time of a call, if it reads or writes keys. Each transaction counts as a write.
+    /// Counts the time of a call. Each transaction counts as a write.
     pub fn took(&self, rpc: Rpc, time: Duration) {
-        match rpc {
-            Rpc::Range => self.read_time.observe(time),
-            Rpc::Put | Rpc::DeleteRange | Rpc::Txn => self.write_time.observe(time),
-            _ => {}
+        self.calls[rpc as usize].time.observe(time);
+        let (times, slow, slow_from) = match rpc {
+            Rpc::Range => (&self.read_time, &self.slow_reads, SLOW_READ),
+            Rpc::Put | Rpc::DeleteRange | Rpc::Txn => (&self.write_time, &self.slow_writes, SLOW_WRITE),
+            _ => return,
+        };
+        times.observe(time);
+        if time >= slow_from {
+            slow.inc();
         }
     }
 
@@ -150,6 +185,7 @@ impl Metrics {
     /// Records the status of the first loop, whether it has a leader, and how often the leader has changed since the last call.
     pub fn loop_status(&self, status: &Status, leads: bool, changes: u64) {
         self.has_leader.store(leads, Ordering::Relaxed);
+        self.head.store(status.head, Ordering::Relaxed);
         self.log_index.store(status.log_index, Ordering::Relaxed);
         self.applied_index.store(status.applied_index, Ordering::Relaxed);
         self.leader_changes.inc_by(changes);
@@ -162,14 +198,15 @@ impl Metrics {
 
     /// The present values. Without a view, the page lacks the store's metrics.
     #[must_use]
-    pub fn page(&self, view: Option<&View>, member_id: u64, quota_bytes: u64) -> Page {
+    pub fn page(&self, view: Option<&View>, member: AsMember<'_>) -> Page {
         let mut page = Page::default();
         self.put_log(&mut page);
         self.first_loop.put_metrics(&mut page);
         self.put_gateway(&mut page);
         self.put_calls(&mut page);
+        self.put_troubles(&mut page);
         self.put_process(&mut page);
-        put_member(member_id, quota_bytes, &mut page);
+        self.put_member(member, &mut page);
         if let Some(view) = view {
             put_store(view, &mut page);
         }
@@ -228,11 +265,27 @@ impl Metrics {
         page.counter("etcd_mvcc_txn_total", "Transactions through this node.", succeeded(Rpc::Txn));
         page.counter("etcd_debugging_lease_granted_total", "Leases granted here.", succeeded(Rpc::LeaseGrant));
         page.counter("etcd_debugging_lease_revoked_total", "Leases revoked here.", succeeded(Rpc::LeaseRevoke));
+        for (name, is_stream) in [("unary", false), ("stream", true)] {
+            let calls = Rpc::ALL.iter().filter(|rpc| (rpc.kind() == Kind::Stream) == is_stream);
+            let count: u64 = calls.map(|rpc| self.calls[*rpc as usize].started.get()).sum();
+            page.labelled(&[("type", name)], |page| {
+                page.counter("etcd_server_client_requests_total", "Calls that began: `unary` or `stream`.", count);
+            });
+        }
         for rpc in Rpc::ALL {
-            let Calls { started, handled } = &self.calls[*rpc as usize];
+            let Calls { started, handled, time } = &self.calls[*rpc as usize];
             let (service, method) = rpc.names();
             let labels = [("grpc_method", method), ("grpc_service", service), ("grpc_type", type_of(*rpc))];
             page.labelled(&labels, |page| page.counter("grpc_server_started_total", "Calls that began.", started));
+            if rpc.kind() == Kind::Unary && started.get() > 0 {
+                page.labelled(&labels, |page| {
+                    page.histogram(
+                        "grpc_server_handling_seconds",
+                        "How long calls took that neither wait nor stream.",
+                        time.distribution(),
+                    );
+                });
+            }
             let codes = CODES.into_iter().zip(handled);
             for (code, count) in codes.filter(|(code, count)| *code == "OK" || count.get() > 0) {
                 page.labelled(&[&[("grpc_code", code)], &labels[..]].concat(), |page| {
@@ -240,6 +293,32 @@ impl Metrics {
                 });
             }
         }
+    }
+
+    fn put_troubles(&self, page: &mut Page) {
+        page.counter("etcd_server_slow_apply_total", "Writes that took 100 ms or more.", &self.slow_writes);
+        page.counter("etcd_server_slow_read_indexes_total", "Reads that took 500 ms or more.", &self.slow_reads);
+        let failed = &self.calls[Rpc::Range as usize].handled[tonic::Code::Unavailable as usize];
+        page.counter("etcd_server_read_indexes_failed_total", "Reads that reached no leader in time.", failed);
+        page.counter("etcd_server_health_success", "Requests for `/health` that succeeded.", &self.health_successes);
+        page.counter("etcd_server_health_failures", "Requests for `/health` that failed.", &self.health_failures);
+    }
+
+    fn put_member(&self, AsMember { id, version, is_learner, quota_bytes }: AsMember<'_>, page: &mut Page) {
+        let is_leader = self.has_leader.load(Ordering::Relaxed) && self.head.load(Ordering::Relaxed) == id;
+        page.gauge("etcd_server_is_leader", "Whether this node orders the writes of the default keyspace.", is_leader);
+        page.gauge("etcd_server_is_learner", "Whether this node is a learner or a spare.", is_learner);
+        // etcd always has a quota, and its alerts compare the size of the store with it: with 0 they would always fire.
+        if quota_bytes > 0 {
+            page.gauge("etcd_server_quota_backend_bytes", "`quota_bytes`; only if it is set.", quota_bytes);
+        }
+        page.labelled(&[("server_id", &format!("{id:x}"))], |page| page.gauge("etcd_server_id", "This member.", true));
+        page.labelled(&[("server_version", version)], |page| {
+            page.gauge("etcd_server_version", "The version that clients are told.", true)
+        });
+        page.labelled(&[("cluster_version", series(version))], |page| {
+            page.gauge("etcd_cluster_version", "The version of the cluster's protocol.", true)
+        });
     }
 
     fn put_process(&self, page: &mut Page) {
@@ -283,23 +362,6 @@ pub(crate) fn cpu_time() -> Option<Duration> {
     let (_, rest) = stat.rsplit_once(')')?;
     let ticks: Option<u64> = rest.split_whitespace().skip(11).take(2).map(|field| field.parse::<u64>().ok()).sum();
     ticks.map(|ticks| Duration::from_millis(ticks * 10))
-}
-
-fn put_member(member_id: u64, quota_bytes: u64, page: &mut Page) {
-    // etcd always has a quota, and its alerts compare the size of the store with it: with 0 they would always fire.
-    if quota_bytes > 0 {
-        page.gauge("etcd_server_quota_backend_bytes", "`quota_bytes`; only if it is set.", quota_bytes);
-    }
-    page.labelled(&[("server_id", &format!("{member_id:x}"))], |page| {
-        page.gauge("etcd_server_id", "This member.", true)
-    });
-    page.labelled(&[("server_version", VERSION)], |page| {
-        page.gauge("etcd_server_version", "The version that clients are told.", true)
-    });
-    let cluster = CLUSTER_VERSION.rsplit_once('.').map_or(CLUSTER_VERSION, |(minor, _)| minor);
-    page.labelled(&[("cluster_version", cluster)], |page| {
-        page.gauge("etcd_cluster_version", "The version of the cluster's protocol.", true)
-    });
 }
 
 fn put_store(view: &View, page: &mut Page) {

@@ -26,6 +26,8 @@ pub(crate) enum Question {
         /// The peer address of a pod that is to get its number first.
         after: Option<String>,
     },
+    /// Which of the registered nodes has these addresses? The answer is a `Claim`.
+    Claim(Newcomer),
 }
 
 impl Question {

@@ -6,7 +6,7 @@
 use std::net::SocketAddr;
 
 use quorate_control::swami::trust::TrustCommand;
-use quorate_control::swami::{self, Addresses, Answer, Command, Query, Registered, State};
+use quorate_control::swami::{self, Addresses, Answer, Command, Query, Registered, State, Wanted};
 use quorate_model::{Feature, NodeId};
 use quorate_protocols::paxos::log::{Outcome, Request};
 use quorate_runtime::clock;
@@ -69,6 +69,17 @@ impl Welcome {
             ..config
         }
     }
+}
+
+/// What a cluster says to a node that knows only its own addresses.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Claim {
+    /// It is one of the nodes.
+    Granted(Welcome),
+    /// No node has its address.
+    Unknown,
+    /// The node that was asked knows of no cluster yet.
+    Unfounded,
 }
 
 /// The addresses of a node.
@@ -135,6 +146,39 @@ impl Registrar<'_> {
             Outcome::Answer(Answer::Refused(refusal)) => return Err(refusal.into()),
             _ => return Err(Refusal::Unknown.into()),
         };
+        Ok(self.welcome(node, is_new, newcomer, &before).await?)
+    }
+
+    /// Finds a node by its address for other nodes, and registers nothing.
+    ///
+    /// # Errors
+    /// When the `_system` log does not answer.
+    pub async fn claim(&self, newcomer: Newcomer) -> Result<Claim, Refusal> {
+        let find = |state: &State| {
+            let mut staying = state.nodes.iter().filter(|(_, known)| known.wanted != Wanted::Leaving);
+            staying
+                .find(|(_, known)| known.addresses.peer == newcomer.peer)
+                .map(|(node, known)| (*node, known.has_begun()))
+        };
+        let mut state = Box::new(self.keyspace.cluster().await?.state);
+        if state.revision == 0 {
+            return Ok(Claim::Unfounded);
+        }
+        // A linearizable answer may need the vote of the node that asks, if that is a member.
+        if find(&state).is_none_or(|(_, has_begun)| !has_begun) {
+            state = current_state(self.keyspace).await?;
+        }
+        let Some((node, has_begun)) = find(&state) else { return Ok(Claim::Unknown) };
+        Ok(Claim::Granted(self.welcome(node, !has_begun, newcomer, &state).await?))
+    }
+
+    async fn welcome(
+        &self,
+        node: NodeId,
+        is_new: bool,
+        newcomer: Newcomer,
+        before: &State,
+    ) -> Result<Welcome, Refusal> {
         let cluster = self.keyspace.cluster().await?;
         let others = cluster.state.nodes.iter().filter(|(other, registered)| **other != node && registered.has_begun());
         let others = others.map(|(other, Registered { addresses, .. })| NodeAddress {

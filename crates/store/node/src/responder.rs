@@ -6,14 +6,16 @@
 //! | the secret of a CA | a node of the cluster, with TLS and its certificate |
 //! | join | the holder of a ticket, with TLS |
 //! | enter | a pod in this node's own domain, with a certificate for its host |
+//! | claim | anybody who could pass for the node at that address: with TLS, by its certificate |
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt as _, stream};
-use quorate_control::swami::{Registered, State};
+use quorate_control::swami::{Command, Registered, State};
 use quorate_kv::Span;
 use quorate_model::NodeId;
+use quorate_protocols::paxos::log::Request;
 use quorate_runtime::net::{self, Asker, Exchange};
 use quorate_tls::host_of;
 
@@ -22,6 +24,9 @@ use crate::keyspace::{Keyspace, Message};
 use crate::peer_tls::{Admission, PeerTls, ticket_digest};
 use crate::question::{Question, decode, encode};
 use crate::registration::{Newcomer, Registrar, Welcome, current_state};
+
+/// So many pods found a cluster. A StatefulSet with fewer is only paused, and none of its nodes leaves.
+pub const FOUNDER_COUNT: u32 = 3;
 
 /// How many questions are answered at once.
 const ANSWERING_COUNT_MAX: usize = 8;
@@ -87,6 +92,11 @@ impl Responder {
                 (self.audit)("a pod's certificate", welcome.as_ref().map(|welcome| welcome.node));
                 encode(&welcome?)
             }
+            (Question::Claim(newcomer), Asker::PlainStranger) => encode(&self.registrar().claim(newcomer).await?),
+            (Question::Claim(newcomer), Asker::Stranger) => {
+                self.tls.security().check_unnumbered(&question.chain, &self.cluster, &newcomer.peer)?;
+                encode(&self.registrar().claim(newcomer).await?)
+            }
             _ => bail!("only a node of the cluster may ask this, with its certificate"),
         })
     }
@@ -107,12 +117,22 @@ impl Responder {
         }
         let welcome = self.registrar().register(newcomer, None).await?;
         tracing::info!("a pod has entered as node {}", welcome.node);
+        if welcome.is_new && welcome.node <= FOUNDER_COUNT && state.chains.contains_key(&0) {
+            // The first pod has begun alone. The next two get the default keyspace, as if they had been founders.
+            let len = state.wanted_copies(0).max(FOUNDER_COUNT);
+            self.keyspace.system(Request::Command(Command::SetLength { chain: 0, len })).await?;
+        }
         Ok(welcome)
     }
 
     fn registrar(&self) -> Registrar<'_> {
         let keyed = !self.tls.secrets().gossip_keys.is_empty();
-        Registrar { keyspace: &self.keyspace, cluster: &self.cluster, keyed, has_tls: true }
+        Registrar {
+            keyspace: &self.keyspace,
+            cluster: &self.cluster,
+            keyed,
+            has_tls: self.tls.security().tls().is_some(),
+        }
     }
 
     async fn admit(&self, ticket: Secret, newcomer: Newcomer) -> anyhow::Result<Admission> {

@@ -1,4 +1,4 @@
-//! Tells the cluster which settings this node's file names, and reports the nodes whose files differ from what is in force.
+//! Tells the cluster which settings, name and URLs this node's file has, and reports the nodes whose files differ from what is in force.
 //!
 //! A file differs when it names another value. A founder's file also differs when it lacks a value that other files have. The file of a
 //! node that joined need not repeat anything.
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use quorate_control::settings::{Change, Key, Setting, Settings, Source, Values};
-use quorate_control::swami::{Command, State, called};
+use quorate_control::swami::{Command, Description, MemberCommand, State, called};
 use quorate_metrics::Page;
 use quorate_model::{Feature, NodeId};
 use quorate_protocols::paxos::log::Request;
@@ -143,12 +143,14 @@ pub fn run(
     mut directory: watch::Receiver<Directory>,
 ) -> LocalBoxFuture<'static, ()> {
     Box::pin(async move {
-        let report = Change::Report(me, own);
         let mut logged = Vec::new();
         loop {
             let state = directory.borrow_and_update().state.clone();
+            // Nodes of the previous release could not read a later setting.
+            let known = own.clone().into_iter().filter(|(key, _)| key.level() <= state.level);
+            let report = Change::Report(me, known.collect());
             if state.settings_after(&report).is_ok_and(|next| next != *state.settings) {
-                let _ = system.system(Request::Command(Command::Settings(report.clone()))).await; // the next look shows the outcome
+                let _ = system.system(Request::Command(Command::Settings(report))).await; // the next look shows the outcome
             } else {
                 let found = differences(&state);
                 for difference in found.iter().filter(|difference| !logged.contains(*difference)) {
@@ -162,6 +164,23 @@ pub fn run(
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
     })
+}
+
+/// Tells the cluster the name and the URLs of the node `me`, and ends when the cluster has them.
+pub async fn describe(me: NodeId, own: Description, system: Keyspace, mut directory: watch::Receiver<Directory>) {
+    loop {
+        let can_take =
+            |known: &Directory| Feature::EtcdMembers.is_on(known.state.level) && known.state.nodes.contains_key(&me);
+        let Ok(state) = directory.wait_for(can_take).await.map(|known| known.state.clone()) else { return };
+        if state.roster.description(me).unwrap_or(&Description::default()) == &own || !own.fits() {
+            return;
+        }
+        let command = Command::Members(MemberCommand::Describe(me, own.clone()));
+        if system.system(Request::Command(command)).await.is_ok() {
+            return;
+        }
+        tokio::time::sleep(LOOK_INTERVAL).await;
+    }
 }
 
 /// Adds the metric to the page for Prometheus.

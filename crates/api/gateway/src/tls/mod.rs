@@ -18,7 +18,7 @@ use std::time::Duration;
 use quorate_events::{Kind, Notice};
 use quorate_frontend::Connection;
 use quorate_metrics::{Counter, Gauge, Page};
-use quorate_node::config::Config;
+use quorate_node::config::{Config, Encryption};
 use quorate_node::files;
 use quorate_tls::{Certificate, HANDSHAKE_TIMEOUT, Reloading, Stream, starts_with_tls};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -40,11 +40,14 @@ const NEEDS_TLS: &str = "this port speaks only TLS: use https://, and name the C
 
 /// TLS for all gateways of a node.
 #[derive(Clone)]
-pub struct ClientTls(Arc<Shared>);
+pub struct ClientTls {
+    shared: Arc<Shared>,
+    /// Whether the port of this handle also serves clients without TLS.
+    allows_plain: bool,
+}
 
 struct Shared {
     certificates: watch::Receiver<Arc<Certificates>>,
-    allows_plain: bool,
     identifies_users: bool,
     /// The runtime of the thread for handshakes.
     runtime: Handle,
@@ -69,9 +72,8 @@ impl ClientTls {
         let owned = config.clone();
         let reloading = Reloading::new(certificates::prepare_files(config)?, move || Certificates::read(&owned))?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-        let tls = Self(Arc::new(Shared {
+        let shared = Arc::new(Shared {
             certificates: reloading.subscribe(),
-            allows_plain: !config.client_tls.is_required(),
             identifies_users: config.client_tls.client_cert_auth == Some(true),
             runtime: runtime.handle().clone(),
             handshakes: Mutex::default(),
@@ -80,10 +82,18 @@ impl ClientTls {
             failed: Counter::default(),
             plain_connections: Gauge::default(),
             is_reload_failing: AtomicBool::new(false),
-        }));
+        });
+        let tls = Self { shared, allows_plain: !config.client_tls.is_required() };
         let reloads = tls.clone().reload(reloading);
         std::thread::Builder::new().name("tls".into()).spawn(move || runtime.block_on(reloads))?;
         Ok(Some(tls))
+    }
+
+    /// The handle for a port with this encryption; `None` if the port has no TLS.
+    #[must_use]
+    pub fn for_port(&self, encryption: Encryption) -> Option<Self> {
+        (encryption != Encryption::Off)
+            .then(|| Self { allows_plain: encryption == Encryption::Optional, ..self.clone() })
     }
 
     async fn reload(self, mut reloading: Reloading<Certificates>) {
@@ -98,7 +108,7 @@ impl ClientTls {
             reloading = returned;
             match polled.map_err(|error| error.to_string()) {
                 Ok(true) => {
-                    let expiry = self.0.certificates.borrow().server.expiry();
+                    let expiry = self.shared.certificates.borrow().server.expiry();
                     let message =
                         format!("the certificates for clients were read again; the node's is valid until {expiry}");
                     Notice::new(Kind::CertificateChanged, message).record();
@@ -113,14 +123,14 @@ impl ClientTls {
                 }
                 Ok(false) | Err(_) => {} // nothing new
             }
-            self.0.is_reload_failing.store(failure.is_some(), Ordering::Relaxed);
+            self.shared.is_reload_failing.store(failure.is_some(), Ordering::Relaxed);
         }
     }
 
     /// Does the handshake with a new client. `None` if it fails, which is counted and logged here.
     pub(crate) async fn accept(&self, socket: TcpStream, address: SocketAddr) -> Option<(Stream, Session)> {
         let handshake = self.clone().handshake(socket, address);
-        let task = self.0.runtime.spawn(async move { timeout(HANDSHAKE_TIMEOUT, handshake).await? });
+        let task = self.shared.runtime.spawn(async move { timeout(HANDSHAKE_TIMEOUT, handshake).await? });
         self.register(task.abort_handle());
         let why = match task.await {
             Ok(Ok(accepted)) => return Some(accepted),
@@ -135,30 +145,30 @@ impl ClientTls {
             }
             Err(_) => "its handshake was the oldest of too many: find out what opens so many connections".to_owned(),
         };
-        self.0.failed.inc();
+        self.shared.failed.inc();
         log_refusal(address, &why);
         None
     }
 
     fn register(&self, handshake: AbortHandle) {
-        let mut handshakes = self.0.handshakes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut handshakes = self.shared.handshakes.lock().unwrap_or_else(PoisonError::into_inner);
         handshakes.push_back(handshake);
-        if handshakes.len() > self.0.handshakes_max {
+        if handshakes.len() > self.shared.handshakes_max {
             handshakes.retain(|handshake| !handshake.is_finished());
-            let excess = handshakes.len().saturating_sub(self.0.handshakes_max);
+            let excess = handshakes.len().saturating_sub(self.shared.handshakes_max);
             handshakes.drain(..excess).for_each(|oldest| oldest.abort());
         }
     }
 
     async fn handshake(self, socket: TcpStream, address: SocketAddr) -> io::Result<(Stream, Session)> {
-        let mut certificates = self.0.certificates.clone();
+        let mut certificates = self.shared.certificates.clone();
         let stream = if starts_with_tls(&socket).await? {
             let acceptor = certificates.borrow_and_update().acceptor.clone();
             let stream = acceptor.accept(socket).await?;
-            self.0.completed.inc();
+            self.shared.completed.inc();
             stream
-        } else if self.0.allows_plain {
-            self.0.plain_connections.inc();
+        } else if self.allows_plain {
+            self.shared.plain_connections.inc();
             Stream::Plain(socket)
         } else {
             let _ = timeout(LINGER.0, refuse_plain(socket)).await; // the client is refused whether or not it hears why
@@ -166,14 +176,14 @@ impl ClientTls {
         };
         let chain: Arc<[Certificate]> = stream.peer_chain().into();
         let common_name =
-            chain.first().filter(|_| self.0.identifies_users).and_then(|leaf| leaf.common_name.as_deref());
+            chain.first().filter(|_| self.shared.identifies_users).and_then(|leaf| leaf.common_name.as_deref());
         let connection = Connection { address, is_tls: stream.is_tls(), common_name: common_name.map(Arc::from) };
         Ok((stream, Session { connection, chain, certificates, tls: self }))
     }
 
     /// Adds the metrics to the page for Prometheus.
     pub fn put_metrics(&self, page: &mut Page) {
-        let shared = &*self.0;
+        let shared = &*self.shared;
         page.counter("quorate_tls_handshakes_total", "Handshakes that succeeded.", &shared.completed);
         page.counter("quorate_tls_handshake_failures_total", "Handshakes refused or cut.", &shared.failed);
         page.gauge("quorate_tls_plain_connections", "Open connections without TLS.", &shared.plain_connections);
@@ -220,7 +230,9 @@ impl Session {
     pub async fn distrusted(&mut self) {
         while !self.chain.is_empty() && self.certificates.changed().await.is_ok() {
             let (certificates, chain) = (Arc::clone(&self.certificates.borrow()), Arc::clone(&self.chain));
-            if let Ok(Err(why)) = self.tls.0.runtime.spawn(async move { certificates.acceptor.verify(&chain) }).await {
+            if let Ok(Err(why)) =
+                self.tls.shared.runtime.spawn(async move { certificates.acceptor.verify(&chain) }).await
+            {
                 return log_refusal(self.connection.address, &why.to_string());
             }
         }
@@ -231,7 +243,7 @@ impl Session {
 impl Drop for Session {
     fn drop(&mut self) {
         if !self.connection.is_tls {
-            self.tls.0.plain_connections.dec();
+            self.tls.shared.plain_connections.dec();
         }
     }
 }

@@ -143,7 +143,7 @@ pub(super) async fn sender(
     let header = head.headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()).unwrap_or_default();
     match header.split_once(' ') {
         Some((sigv4::ALGORITHM, _)) => {
-            let bytes = read_body(std::mem::take(body), frontend.limits.request_bytes_max).await?;
+            let bytes = read_body(std::mem::take(body), frontend.limits.requests.bytes_max()).await?;
             let payload_hash = &sigv4::sha256_hex(&bytes);
             *body = Body::new(Full::new(bytes));
             let request = sigv4::Request { method: &head.method, uri: &head.uri, headers: &head.headers, payload_hash };

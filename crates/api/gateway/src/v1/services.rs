@@ -228,7 +228,7 @@ async fn commit(
             Some(address) => (change::plan_target(name, address, change, &keys)?, Vec::new()),
             None => plan_service(services, name, change, &keys).await?,
         };
-        let ops_max = services.frontend().limits.txn_ops_max;
+        let ops_max = services.frontend().limits.requests.txn_ops_max();
         if txn.success.len() > ops_max {
             let why = format!("one request changes at most {} targets: add or remove them in parts", ops_max - 1);
             return Err(Refused::bad_request(why));

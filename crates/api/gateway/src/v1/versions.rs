@@ -190,7 +190,7 @@ async fn get(services: &Services, name: Bytes, head: &Head) -> Served<Raw> {
 /// Makes a new version, or writes a detail.
 async fn put(services: &Services, name: Bytes, head: &Head, body: Sent<Raw>) -> Served<WrittenVersion> {
     let query = Query::of(head)?;
-    let value = body.bytes(services.frontend().limits.request_bytes_max).await?;
+    let value = body.bytes(services.frontend().limits.requests.bytes_max()).await?;
     let base = Base::admitted(services.frontend(), &services.call(), &name, Some(&value)).await?;
     let (mut version, carry) = (version(&query, "version")?, query.get("carry").is_some());
     match Tags::of(&head.headers, &header::IF_MATCH)? {

@@ -138,7 +138,7 @@ async fn put(services: &Services, key: Bytes, head: &Head, body: Sent<Raw>) -> S
     let mut conditions = conditions(&head.headers, &key)?;
     conditions.all.extend(fence(services, &head.headers).await?.as_ref().map(compare_and_set::held));
     let call = call(services, &head.headers)?;
-    let value = body.bytes(services.frontend().limits.request_bytes_max).await?;
+    let value = body.bytes(services.frontend().limits.requests.bytes_max()).await?;
     let put = Put { lease, prev_kv, ..Put::new(key.clone(), value) };
     let (revision, previous, permit) = if conditions.is_empty() {
         counted(services, Rpc::Put, services.frontend().keys.put(&call, put)).await?
@@ -285,7 +285,7 @@ enum Did {
 
 /// Reads and writes several keys at one revision, and answers as JSON.
 async fn txn(services: &Services, head: &Head, body: Sent<Transaction>) -> Served<TransactionOutcome> {
-    let asked = body.json_within(services.frontend().limits.request_bytes_max).await?;
+    let asked = body.json_within(services.frontend().limits.requests.bytes_max()).await?;
     let why = |error: anyhow::Error| Refused::bad_request(error.to_string());
     let operations = |lines: Vec<String>| lines.iter().map(|line| parse::operation(line)).collect::<Result<_, _>>();
     let txn = Txn {
@@ -296,7 +296,7 @@ async fn txn(services: &Services, head: &Head, body: Sent<Transaction>) -> Serve
     let fence = fence(services, &head.headers).await?;
     let call = call(services, &head.headers)?;
     let txn = if let Some(fence) = &fence { compare_and_set::under(fence, txn) } else { txn };
-    quorate_kv::check::txn(&txn, services.frontend().limits.txn_ops_max).map_err(Error::from)?;
+    quorate_kv::check::txn(&txn, services.frontend().limits.requests.txn_ops_max()).map_err(Error::from)?;
     let TxnReply { revision, done, permit, .. } = txn_of(services, &call, txn).await?;
     let lost = || Refused(Code::PreconditionFailed, LOST.to_owned());
     let done = if fence.is_some() { compare_and_set::within(done).ok_or_else(lost)? } else { done };

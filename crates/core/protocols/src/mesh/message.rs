@@ -28,6 +28,14 @@ pub struct Greeting {
     pub(super) padding: Bytes,
 }
 
+impl Greeting {
+    /// For an answer: how long ago its greeting was sent.
+    #[must_use]
+    pub fn age(&self, now: Instant) -> Duration {
+        now.since(self.sent)
+    }
+}
+
 /// How well a link works, from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Quality {

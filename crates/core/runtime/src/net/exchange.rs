@@ -69,6 +69,11 @@ impl<M: Wire + Clone + Send + 'static> Exchange<M> {
         self.0.routing.delays.subscribe()
     }
 
+    /// Adds the round trips to the page for Prometheus.
+    pub fn put_metrics(&self, page: &mut quorate_metrics::Page) {
+        self.0.routing.put_metrics(page);
+    }
+
     /// Tells all hosts that this node is about to stop, so that their processes give up their places.
     pub fn announce_stop(&self) {
         self.0.routing.condition.send_modify(|condition| condition.is_stopping = true);

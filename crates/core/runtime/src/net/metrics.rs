@@ -52,6 +52,8 @@ impl NetMetrics {
         // The same under the names that etcd's dashboards add up.
         page.counter("etcd_network_peer_sent_bytes_total", "Bytes to other nodes.", &self.sent_bytes);
         page.counter("etcd_network_peer_received_bytes_total", "Bytes from other nodes.", &self.received_bytes);
+        let help = "Messages dropped because too much waited for a node.";
+        page.counter("etcd_network_peer_sent_failures_total", help, &self.dropped_outgoing);
     }
 }
 

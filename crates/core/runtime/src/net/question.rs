@@ -25,7 +25,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
 /// Stands for a node whose number is not known. No node has it.
-const UNNUMBERED: NodeId = NodeId(0);
+pub(super) const UNNUMBERED: NodeId = NodeId(0);
 
 /// The payload of a question: the asker's cluster and node, and the body.
 type Asked = (Option<(String, NodeId)>, Bytes);
@@ -35,6 +35,8 @@ type Asked = (Option<(String, NodeId)>, Bytes);
 pub enum Asker {
     /// Anybody, with TLS.
     Stranger,
+    /// Anybody, on a plain connection to a node that allows those.
+    PlainStranger,
     /// It claims to be a node of the cluster, on a plain connection.
     PlainNode,
     /// This node of the cluster, with TLS and its certificate.
@@ -106,7 +108,8 @@ impl Security {
         send(stream, &(Some((cluster.to_owned(), from)), body)).await
     }
 
-    /// Asks whichever node is at `address` as a stranger, and shows the certificate. That of the node must name its host.
+    /// Asks whichever node is at `address` as a stranger, and shows the certificate. That of the node must name its host, or be
+    /// of the cluster's own CA.
     ///
     /// # Errors
     /// See [`AskError`].
@@ -119,8 +122,10 @@ impl Security {
     /// # Errors
     /// When it would not.
     pub fn check_unnumbered(&self, chain: &[Certificate], cluster: &str, address: &str) -> Result<(), HelloError> {
-        if self.tls().is_none() || chain.is_empty() {
-            return Err(HelloError::NoCertificate);
+        let tls = self.tls().filter(|_| !chain.is_empty()).ok_or(HelloError::NoCertificate)?;
+        if tls.has_own_ca {
+            // The holder of such a certificate has the CA's secret, and could issue any other.
+            return tls.acceptor.verify(chain).map_err(|error| HelloError::Tls(error.to_string()));
         }
         self.check_dialer(Some(chain), ExpectedNode { cluster, node: UNNUMBERED, address })
     }
@@ -155,7 +160,11 @@ pub(super) async fn on_question<M>(common: &Common<M>, mut stream: Stream, paylo
 
 fn identify<M>(common: &Common<M>, stream: &Stream, claimed: Option<(String, NodeId)>) -> Result<Asker, HelloError> {
     let Some((cluster, node)) = claimed else {
-        return if stream.is_tls() { Ok(Asker::Stranger) } else { Err(HelloError::TlsRequired) };
+        return match (stream.is_tls(), common.config.security.requires_tls()) {
+            (true, _) => Ok(Asker::Stranger),
+            (false, false) => Ok(Asker::PlainStranger),
+            (false, true) => Err(HelloError::TlsRequired),
+        };
     };
     common.check_dialer(chain_of(stream).as_deref(), node)?;
     common.config.check_cluster(node, &cluster)?;

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_metrics::{Histogram, Page};
 use quorate_model::{DecodeError, Feature, NodeId, Wire};
 use quorate_protocols::mesh::{Delays, Greeting, Mesh, Outlook, PADDING_BYTES_MAX, Route};
 use quorate_protocols::operation::Condition;
@@ -32,6 +33,8 @@ pub(super) struct Routing {
     mesh: Mutex<Mesh>,
     /// The largest write for each node since the mesh last looked.
     uses: Mutex<BTreeMap<NodeId, usize>>,
+    /// How long the greetings of each peer took to be answered.
+    round_trips: Mutex<BTreeMap<NodeId, Histogram>>,
     /// Tells the mesh's task that a greeting or an answer has arrived.
     news: Notify,
     runtime: OnceLock<Handle>,
@@ -48,6 +51,7 @@ impl Routing {
         Self {
             mesh: Mutex::new(Mesh::new(me, epoch)),
             uses: Mutex::default(),
+            round_trips: Mutex::default(),
             news: Notify::new(),
             runtime: OnceLock::new(),
             relays: watch::Sender::default(),
@@ -60,6 +64,19 @@ impl Routing {
 
     fn mesh(&self) -> MutexGuard<'_, Mesh> {
         self.mesh.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn round_trips(&self) -> MutexGuard<'_, BTreeMap<NodeId, Histogram>> {
+        self.round_trips.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn put_metrics(&self, page: &mut Page) {
+        for (node, round_trips) in self.round_trips().iter() {
+            page.labelled(&[("To", &format!("{:x}", node.0))], |page| {
+                let help = "Round trips to another node, whose number is in hexadecimal.";
+                page.histogram("etcd_network_peer_round_trip_time_seconds", help, round_trips.distribution());
+            });
+        }
     }
 
     /// The runtime of the mesh's thread.
@@ -117,7 +134,9 @@ impl Routing {
 
     pub fn on_answer(&self, node: NodeId, payload: Bytes) -> Result<(), DecodeError> {
         let answer = Greeting::from_bytes(payload)?;
-        self.mesh().on_answer(node, &answer, clock::now());
+        let now = clock::now();
+        self.mesh().on_answer(node, &answer, now);
+        self.round_trips().entry(node).or_default().observe(answer.age(now));
         self.news.notify_one();
         Ok(())
     }
@@ -166,6 +185,7 @@ async fn greet_peers<M: Wire + Send + 'static>(common: Arc<Common<M>>) {
         if let Some((newer, nodes)) = common.address_book.changed_since(version) {
             version = newer;
             routing.mesh().set_peers(&nodes.keys().copied().collect::<Vec<_>>());
+            routing.round_trips().retain(|node, _| nodes.contains_key(node));
             lanes.retain(|node, (address, _)| nodes.get(node) == Some(address));
             for (node, address) in nodes {
                 let to = LaneId { node, shard: 0, lane: Lane::Mesh };

@@ -26,6 +26,7 @@ use tokio::time::timeout;
 
 use super::hedge::hedged;
 use super::hello::{HELLO_TIMEOUT, HelloError};
+use super::question::UNNUMBERED;
 
 /// The protocol that nodes name in their handshakes.
 pub const ALPN: &[u8] = b"quorate-node";
@@ -175,7 +176,9 @@ impl Security {
             Stream::over(socket, to.address, tls.as_ref().map(|tls| &tls.connector)).await
         };
         let stream = timeout(HELLO_TIMEOUT, connecting).await.map_err(|_| HelloError::Silent)??;
-        if stream.is_tls() {
+        // Certificates of the cluster's own CA name numbers and no hosts.
+        let is_any_node = to.node == UNNUMBERED && tls.is_some_and(|tls| tls.has_own_ca);
+        if stream.is_tls() && !is_any_node {
             to.check(&stream.peer_certificate().ok_or(HelloError::NoCertificate)?, &Names::default())?;
         }
         Ok(crate::interference::on_link(to.node, stream))

@@ -1,4 +1,5 @@
 //! The commands that run nodes.
 
 pub mod dev_node;
+pub mod etcd;
 pub mod serve;

@@ -30,6 +30,9 @@ pub struct ServeArgs {
     /// If the pods' cluster has never run, it begins from the newest backup of this cluster.
     #[arg(long, value_name = "CLUSTER", requires = "stateful_set")]
     restore_from: Option<String>,
+    /// If the pods' cluster has never run, the first pod founds it alone.
+    #[arg(long, requires = "stateful_set")]
+    begin_alone: bool,
     /// Check the configuration and the files that it names, explain it, and start nothing.
     #[arg(long)]
     check: bool,
@@ -48,6 +51,15 @@ pub struct ServeArgs {
     /// Also serve /metrics and the health probes, and nothing else, at these URLs.
     #[arg(long, env = "ETCD_LISTEN_METRICS_URLS", value_name = "URLS", value_delimiter = ',')]
     listen_metrics_urls: Option<Vec<String>>,
+    /// The most conditions of a transaction, and operations of each branch; by default 128.
+    #[arg(long, env = "ETCD_MAX_TXN_OPS", value_name = "COUNT")]
+    max_txn_ops: Option<u32>,
+    /// The largest request; by default 1.5 MiB.
+    #[arg(long, env = "ETCD_MAX_REQUEST_BYTES", value_name = "BYTES", value_parser = quorate_timing::size::parse)]
+    max_request_bytes: Option<u64>,
+    /// The version of etcd that clients are told, like 3.5.24; by default 3.7.0.
+    #[arg(long, value_name = "VERSION")]
+    etcd_version: Option<String>,
     #[command(flatten)]
     client_tls: ClientTlsConfig,
     #[command(flatten)]
@@ -64,6 +76,9 @@ impl ServeArgs {
             insecure: self.insecure,
             hosts: self.host_whitelist.clone(),
             listen_metrics: self.listen_metrics_urls.clone(),
+            txn_ops_max: self.max_txn_ops,
+            request_bytes_max: self.max_request_bytes,
+            etcd_version: self.etcd_version.clone(),
             client_tls: self.client_tls.clone(),
             auto_compaction: self.auto_compaction.clone(),
             peer_tls: self.peer_tls.clone(),
@@ -83,7 +98,8 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<()> {
     }
     let server = match args.stateful_set.clone().zip(args.domain.clone()) {
         Some((name, domain)) => {
-            let founders = StatefulSet { name, domain, restore_from: args.restore_from.clone() };
+            let founders =
+                StatefulSet { name, domain, restore_from: args.restore_from.clone(), begins_alone: args.begin_alone };
             let Some(server) = Server::prepare_pod(&args.config, args.overrides(), founders)? else { return Ok(()) };
             server
         }
@@ -97,11 +113,16 @@ pub fn run(args: &ServeArgs) -> anyhow::Result<()> {
     if let Some(role) = role {
         role.start();
     }
-    server.run(&Launch {
-        may_found: args.found,
+    server.run(&Launch { may_found: args.found, ..launch() })
+}
+
+/// How this program starts a node again, and its helpers.
+pub(super) fn launch() -> Launch {
+    Launch {
+        may_found: false,
         restart_arguments: std::env::args_os().skip(1).filter(|word| word != "--found").collect(),
         jsonata_arguments: vec!["jsonata-worker".to_owned()],
-    })
+    }
 }
 
 fn print(report: &Report, output: Output) -> anyhow::Result<()> {

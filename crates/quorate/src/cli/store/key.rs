@@ -1,16 +1,22 @@
-//! `quorate key`: makes keys that spread evenly, also for other stores. It talks to no node.
+//! `quorate key`: keys as files, and keys that spread evenly, also for other stores. Only the files need a node.
 
 use std::io::BufRead;
 use std::num::NonZeroU32;
 
 use anyhow::{Context, bail};
-use quorate_command_line::{Line, Output};
+use quorate_command_line::{Line, Remote};
 use quorate_model::hash::{DIGITS_MAX, hashed, plain, shard};
 use serde_json::json;
 
-/// Makes hashed keys, and turns them back into plain ones.
+use super::key_file::{self, ExportArgs, ImportArgs};
+
+/// Exports and imports keys. Makes hashed keys, and turns them back into plain ones.
 #[derive(clap::Subcommand, Debug)]
 pub enum KeyCommand {
+    /// Print the keys with a prefix as JSON, which `quorate key import` reads.
+    Export(ExportArgs),
+    /// Show how a file differs from the store, and write the differences.
+    Import(ImportArgs),
     /// Print each key behind the first digits of its hash, so that keys which begin alike spread evenly.
     #[command(after_help = "Examples:
   quorate key hash orders/2026-12-17/17
@@ -51,8 +57,11 @@ key moves.")]
 ///
 /// # Errors
 /// When a key cannot be read, or is not hashed.
-pub fn run(command: &KeyCommand, output: Output) -> anyhow::Result<()> {
-    match command {
+pub async fn run(remote: &Remote, command: KeyCommand) -> anyhow::Result<()> {
+    let output = remote.output;
+    match &command {
+        KeyCommand::Export(args) => key_file::export(remote, args).await,
+        KeyCommand::Import(args) => key_file::import(remote, args).await,
         KeyCommand::Hash { keys, shards, prefix_len } => each(keys, |key| {
             let hashed = String::from_utf8(hashed(key.as_bytes(), (*prefix_len).into())).expect("digits before text");
             let shard = shards.map(|shards| shard(key.as_bytes(), shards));

@@ -3,6 +3,7 @@
 pub mod browse;
 pub mod elect;
 pub mod key;
+mod key_file;
 pub mod keys;
 pub mod keyspace;
 pub mod lease;

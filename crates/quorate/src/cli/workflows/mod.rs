@@ -21,7 +21,6 @@ mod test_state;
 mod versions;
 mod warnings;
 pub mod worker;
-mod yaml;
 
 use std::path::Path;
 

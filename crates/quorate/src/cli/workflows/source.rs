@@ -12,7 +12,8 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::service::note;
-use super::{read_file, read_text, yaml};
+use super::{read_file, read_text};
+use crate::cli::yaml;
 
 /// CloudFormation's own parameters that have the same value nearly everywhere, or the one that these commands use.
 const PSEUDO_PARAMETERS: [(&str, &str); 3] =

@@ -34,6 +34,7 @@ impl State {
         next.nodes = [(node, Registered { addresses, added: revision, wanted })].into();
         next.moves.clear();
         next.node_roles.clear();
+        next.roster = super::Roster::default();
         self.numbers().for_each(|number| next.remember_copies(number, self.wanted_copies(number)));
         self.nodes.keys().for_each(|old| next.placement.forget_node(*old));
         next.trust = super::trust::Trust::default(); // the new cluster has a CA of its own

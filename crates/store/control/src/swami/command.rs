@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use quorate_model::NodeId;
 
 use super::keyspaces::NewKeyspace;
+use super::members::MemberCommand;
 use super::moves::Step;
 use super::placement::PlacementCommand;
 use super::refusal::Refusal;
@@ -40,6 +41,8 @@ pub enum Command {
     Voters(Voters),
     /// Add a node.
     Register(Addresses),
+    /// Add, promote, remove or describe a member, as etcd does. From feature level 15 on.
+    Members(MemberCommand),
     /// Change the addresses of a node.
     Update(NodeId, Addresses),
     /// Put the node back in service.

@@ -15,7 +15,8 @@ impl State {
     #[must_use]
     pub fn least_copies(&self, number: u32) -> u32 {
         let Some(chain) = self.chains.get(&number).filter(|_| Feature::LeastCopies.is_on(self.level)) else { return 1 };
-        let staying = self.nodes.values().filter(|node| node.has_begun() && node.wanted != Wanted::Leaving);
+        let members = self.nodes.iter().filter(|(node, _)| !self.roster.awaits_promotion(**node));
+        let staying = members.filter(|(_, node)| node.has_begun() && node.wanted != Wanted::Leaving);
         let node_count = staying.take(2 * chain.wanted_len as usize).count() as u32;
         // A chain that wants more members than the cluster has nodes should still survive the death of a minority of them.
         let default = chain.wanted_len.div_ceil(2).min(node_count / 2 + 1);

@@ -32,9 +32,7 @@ impl State {
         let wanted = |node: NodeId| self.nodes.get(&node).map(|node| node.wanted);
         let serves = |node: &NodeId| self.serves_as(*node, Roles::STORE);
         let mut next: Vec<_> = members.iter().copied().filter(serves).collect();
-        let others =
-            self.nodes.keys().copied().filter(|node| !members.contains(node) && serves(node) && reached(*node));
-        let others: Vec<_> = others.collect();
+        let others: Vec<_> = self.candidates().filter(|node| !members.contains(node) && reached(*node)).collect();
         let len = members.len().max(self.safe_len(&next, &others).unwrap_or(0));
         self.spread(&mut next, others.clone(), len);
         if next == members && self.rebalances() && members.iter().all(|node| reached(*node)) {
@@ -51,6 +49,11 @@ impl State {
         let is_same = next.len() == members.len() && next.iter().all(|node| members.contains(node));
         let there = next.iter().filter(|node| reached(**node)).count();
         (there > next.len() / 2 && !is_same).then_some(next)
+    }
+
+    /// The nodes that may get a vote.
+    pub(super) fn candidates(&self) -> impl Iterator<Item = NodeId> {
+        self.serving_as(Roles::STORE).filter(|node| !self.roster.awaits_promotion(*node))
     }
 
     /// The size to which `staying` can grow with `others`: the largest that survives the loss of any zone, or else the largest.

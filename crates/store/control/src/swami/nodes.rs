@@ -113,6 +113,7 @@ impl State {
             self.nodes.remove(&node);
             self.placement.forget_node(node);
             self.node_roles.remove(&node);
+            self.roster.forget_node(node);
         }
     }
 }

@@ -22,7 +22,6 @@ use quorate_model::NodeId;
 
 use super::keyspaces::Replication;
 use super::placement::Part;
-use super::roles::Roles;
 use super::system::{State, Wanted};
 
 /// Why a node cannot be removed now.
@@ -62,7 +61,7 @@ impl State {
         let rest = voters.iter().copied().filter(|voter| *voter != node && self.stays(*voter));
         let (present, absent): (Vec<_>, Vec<_>) = rest.partition(|voter| up.contains(voter));
         let goes_on = if present.is_empty() && absent.is_empty() {
-            self.serving_as(Roles::STORE).any(|other| other != node && up.contains(&other))
+            self.candidates().any(|other| other != node && up.contains(&other))
         } else {
             present.len() > absent.len()
         };

@@ -8,6 +8,7 @@
 //! | `FoundByConsensus` | the same, with voters instead of chain 0 | as `Found` |
 //! | `Voters` | records the voters and the leader of the default keyspace: see `voters` | the report is outdated |
 //! | `Register` | adds a node, in service; the same peer address gives the same node | there are too many nodes |
+//! | `Members` | adds, promotes, removes and describes nodes for etcd's API: see `members` | |
 //! | `Update` | changes a node's addresses | the node is unknown; another node has the peer address |
 //! | `Restore` | puts a node back in service, which takes back a removal that is not complete | the node is unknown; below feature level 15, it is being removed |
 //! | `Drain` | makes a node leave all chains | the node is unknown, or being removed |
@@ -38,6 +39,7 @@ use quorate_model::{DecodeError, Feature, Machine, NodeId, Wire};
 
 pub use super::command::{Answer, Command, Query};
 use super::keyspaces::{Keyspace, Replication};
+use super::members::Roster;
 use super::moves::Move;
 use super::picture::Picture;
 use super::placement::Placement;
@@ -158,6 +160,8 @@ pub struct State {
     pub voters: Option<Voters>,
     /// How many copies the keyspaces had that a restore has left on one node. Encoded from feature level 15 on.
     pub(super) restored_copies: BTreeMap<u32, u32>,
+    /// The learners, and the names and URLs of nodes. Encoded from feature level 15 on.
+    pub roster: Roster,
 }
 
 /// The state machine of the `_system` log.
@@ -317,6 +321,7 @@ impl Machine for System {
             Command::FoundByConsensus { nodes, voters } => state.found_by_consensus(nodes, voters),
             Command::Voters(voters) => state.on_voters(voters),
             Command::Register(addresses) => state.register(addresses),
+            Command::Members(command) => state.change_members(command),
             Command::Update(node, addresses) => state.update(*node, addresses),
             Command::Restore(node) => state.want(*node, Wanted::InService),
             Command::Drain(node) => state.want(*node, Wanted::Draining),
@@ -410,6 +415,7 @@ impl Machine for System {
             Command::Create(wish) => 16 + wish.name.len() + wish.prefix.len() + 5 * wish.nodes.len(),
             Command::CreateAvoiding(..)
             | Command::FoundByConsensus { .. }
+            | Command::Members(_)
             | Command::Voters(_)
             | Command::Picture(_) => command.to_bytes().len(),
             Command::Delete(name) | Command::Reshard(name, _) => 16 + name.len(),

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use quorate_model::{DecodeError, Feature, Reader, Wire, wire_enum, wire_struct};
 
+use super::members::Roster;
 use super::picture::Picture;
 use super::placement::Placement;
 use super::system::{Addresses, Answer, Chain, Command, Founded, Registered, State, Wanted};
@@ -73,6 +74,9 @@ impl Wire for State {
         if Feature::RestoredCopies.is_on(self.level) {
             self.restored_copies.encode(out);
         }
+        if Feature::EtcdMembers.is_on(self.level) {
+            self.roster.encode(out);
+        }
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
@@ -101,6 +105,7 @@ impl Wire for State {
             picture: if Feature::Mesh.is_on(level) { Wire::decode(input)? } else { Picture::default() },
             voters: if Feature::DefaultConsensus.is_on(level) { Wire::decode(input)? } else { None },
             restored_copies: if Feature::RestoredCopies.is_on(level) { Wire::decode(input)? } else { BTreeMap::new() },
+            roster: if Feature::EtcdMembers.is_on(level) { Wire::decode(input)? } else { Roster::default() },
         })
     }
 }
@@ -139,6 +144,7 @@ wire_enum! { Command, "system command",
     80 => Picture(picture),
     90 => FoundByConsensus { nodes, voters },
     91 => Voters(voters),
+    92 => Members(command),
 }
 
 wire_enum! { Answer, "system answer",

@@ -23,6 +23,7 @@ use tokio::time::timeout;
 
 use super::Cluster;
 use crate::error::{Error, Pending};
+use crate::limits::RequestLimits;
 use crate::request::typed;
 
 /// How long a request waits for this node to learn to which keyspace its keys were moved, and how often it checks. The
@@ -49,6 +50,7 @@ pub struct Topology {
     pub(crate) silent_links: Option<watch::Receiver<BTreeSet<NodeId>>>,
     pub(crate) delays: Option<watch::Receiver<Delays>>,
     pub(crate) has_caught_up: AtomicBool,
+    pub(crate) request_limits: RequestLimits,
 }
 
 /// A node that a request can be sent to.

@@ -30,7 +30,7 @@ const CLIENT_WINDOW_BYTES: u32 = 128 << 20;
 /// How many bytes of one forwarded answer a node buffers before the sender has to wait.
 pub(crate) const UNREAD_BYTES: u32 = 256 << 10;
 /// How many calls and streams one connection may have open. No client needs so many, but some open a stream for each watch.
-const STREAMS_MAX: u32 = 1 << 20;
+pub(super) const STREAMS_MAX: u32 = 1 << 20;
 /// How many calls that a client has reset may wait for the server to notice. A node that stalls for a moment finds all calls that were
 /// reset meanwhile; each takes about a kilobyte until then.
 const PENDING_RESETS_MAX: usize = 16_384;

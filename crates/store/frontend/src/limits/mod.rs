@@ -7,12 +7,14 @@
 //! | `answers` | streams whose producer waits for a slow client |
 //! | `http2` | limits of connections, on the ports for clients and for nodes |
 //! | `read_times` | how much longer to wait where round trips or syncs are slow |
+//! | `requests` | the size of a request and of a transaction, which the cluster can change |
 
 mod answers;
 pub mod http2;
 mod long_work;
 mod memory;
 mod read_times;
+mod requests;
 
 use std::time::Duration;
 
@@ -22,18 +24,19 @@ pub use long_work::{offload, offload_message};
 pub use memory::MemoryPermit;
 pub(crate) use memory::{LONG, SHORT, WATCHES_BYTES};
 pub(crate) use read_times::ReadTimes;
+pub use requests::RequestLimits;
 
 /// The limits of a gateway. The defaults are etcd's.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// The largest request that may enter the log.
-    pub request_bytes_max: usize,
+    /// How large a request may be.
+    pub requests: RequestLimits,
+    /// How many calls and streams one connection may have open.
+    pub streams_max: u32,
     /// Whether a linearizable read waits only for writes to the keys that it reads. This is faster, but the revision in
     /// the answer's header may then be older than an acknowledged write to another key, which etcd promises not to
     /// happen.
     pub reads_by_key: bool,
-    /// The most entries in each list of a transaction.
-    pub txn_ops_max: usize,
     /// The shortest term of a lease, in seconds. A shorter requested term is raised to this.
     pub lease_ttl_min_s: i64,
     /// How many calls may run at once. Further calls are refused. Watches, keep-alives and waits for locks do not
@@ -48,6 +51,8 @@ pub struct Limits {
     /// The store size from which writes are refused; 0 is no limit. This value is only reported to clients: the store
     /// itself refuses the writes.
     pub quota_bytes: u64,
+    /// The size of the disk, which clients are told in place of a quota of 0.
+    pub disk_bytes: u64,
     /// Other web origins whose pages may use the API (CORS), like `https://ui.example`; `*` allows any.
     pub sites: Vec<String>,
     /// The host names that a request without TLS may have in `Host`; `*` allows any.
@@ -59,26 +64,19 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            request_bytes_max: 3 << 19, // 1.5 MiB
+            requests: RequestLimits::default(),
+            streams_max: http2::STREAMS_MAX,
             reads_by_key: false,
-            txn_ops_max: 128,
             lease_ttl_min_s: 2,
             calls_max: 20_000,
             connections_max: 10_000,
             staging: std::env::temp_dir(),
             progress_interval: Duration::from_secs(600),
             quota_bytes: 0,
+            disk_bytes: 0,
             sites: Vec::new(),
             hosts: Vec::new(),
             checks_host_of_programs: true,
         }
-    }
-}
-
-impl Limits {
-    /// The largest message that is accepted from the network: the largest request and what surrounds it.
-    #[must_use]
-    pub fn message_bytes_max(&self) -> usize {
-        self.request_bytes_max + (512 << 10)
     }
 }

@@ -55,7 +55,7 @@ impl Local {
     /// Runs a write.
     pub async fn change(&self, call: &Call, command: &Command) -> Result<Written<Done>, Declined> {
         self.check_leader(call)?;
-        if command.payload_bytes() > self.request_bytes_max {
+        if command.payload_bytes() > self.topology.request_limits.write_bytes_max() {
             return Err(Error::RequestTooLarge.into());
         }
         let id = call.operation_id.as_ref();

@@ -41,8 +41,6 @@ pub(crate) struct Local {
     pub leader: Arc<LeaderStatus>,
     pub auth: Arc<Auth>,
     pub stop: Stop,
-    /// See [`Limits::request_bytes_max`](crate::Limits::request_bytes_max).
-    pub request_bytes_max: usize,
 }
 
 impl Local {

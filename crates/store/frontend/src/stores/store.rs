@@ -102,8 +102,9 @@ impl Store {
     /// command is done, it is too late to refuse it. Most commands are known to be small without reading anything.
     async fn admit(&self, command: &Command) -> Result<Option<MemoryPermit>, Declined> {
         let all = self.keyspace.reading_cost();
-        if command.reading_cost_max(all) <= COST_MAX {
-            let bytes_max = COPIES_IN_MEMORY * (command.answer_bytes_max(all) + command.read_back_bytes_max());
+        let factor = self.topology.request_limits.value_factor();
+        if command.reading_cost_max(all) <= COST_MAX / factor {
+            let bytes_max = COPIES_IN_MEMORY * (factor * command.answer_bytes_max(all) + command.read_back_bytes_max());
             if bytes_max <= FREE_BYTES {
                 return Ok(None);
             }

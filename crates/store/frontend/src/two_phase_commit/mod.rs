@@ -60,7 +60,6 @@ pub struct Transactions {
     pub(crate) router: Arc<Router>,
     pub(crate) internals: Internals,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) request_bytes_max: usize,
 }
 
 impl Transactions {
@@ -84,7 +83,7 @@ impl Transactions {
         if !self.topology.reaches(Feature::TwoPhaseCommit).await {
             return Err(refusal);
         }
-        if Command::Txn(txn.clone()).payload_bytes() > self.request_bytes_max {
+        if Command::Txn(txn.clone()).payload_bytes() > self.topology.request_limits.write_bytes_max() {
             return Err(Error::RequestTooLarge);
         }
         let permit = COORDINATED.try_acquire().map_err(|_| Error::TooManyRequests)?;

@@ -42,7 +42,7 @@ pub use lone_founder::listen_before_founding;
 
 use crate::config::Config;
 use crate::question::Question;
-use crate::registration::{Newcomer, Welcome};
+use crate::registration::{Claim, Newcomer, Welcome};
 
 /// The mark in the data folder of a node that `node join` has created: it is new.
 const NEW: &str = "new";
@@ -244,6 +244,15 @@ pub async fn ask_to_enter(
     let newcomer = Newcomer { peer: config.me().peer.clone(), client: config.me().client.clone() };
     let question = Question::Enter { cluster: config.cluster.clone(), newcomer, after };
     question.ask_unnumbered(config, security, address).await.with_context(|| address.to_owned())
+}
+
+/// Asks the node at `address` which of its cluster's nodes has the addresses of `config`'s node.
+///
+/// # Errors
+/// When no node is there, it does not trust this one, or it has no majority.
+pub async fn ask_to_claim(config: &Config, security: &Security, address: &str) -> anyhow::Result<Claim> {
+    let newcomer = Newcomer { peer: config.me().peer.clone(), client: config.me().client.clone() };
+    Question::Claim(newcomer).ask_unnumbered(config, security, address).await.with_context(|| address.to_owned())
 }
 
 /// Records in the data folder that its node was registered a moment ago and is new.

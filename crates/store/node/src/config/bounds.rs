@@ -7,6 +7,11 @@ use quorate_timing::duration::in_milliseconds;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// The highest value of `txn_ops_max`.
+pub const TXN_OPS_MAX: u32 = 10_240;
+/// The highest value of `request_bytes_max`.
+pub const REQUEST_BYTES_MAX: u64 = 16 << 20;
+
 /// The bounds of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
@@ -15,6 +20,17 @@ pub struct Bounds {
     #[serde(deserialize_with = "quorate_timing::size::in_bytes")]
     #[schemars(with = "quorate_schema::Quantity")]
     pub quota_bytes: u64,
+    /// The most conditions of a transaction, and operations of each branch; at most 10240. Flag: `--max-txn-ops`. Default: 128.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub txn_ops_max: Option<u32>,
+    /// The largest request; at most 16 MiB. Flag: `--max-request-bytes`. Default: 1572864 (1.5 MiB).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "quorate_timing::size::in_bytes")]
+    #[schemars(with = "Option<quorate_schema::Quantity>")]
+    pub request_bytes_max: Option<u64>,
+    /// How many calls and streams one HTTP/2 connection may have open. Default: 1048576.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub streams_max: Option<std::num::NonZeroU32>,
     /// Size of the log near which writes are refused until it has been cut. Default: 1073741824 (1 GiB).
     #[serde(deserialize_with = "quorate_timing::size::in_bytes")]
     #[schemars(with = "quorate_schema::Quantity")]
@@ -69,6 +85,9 @@ impl Default for Bounds {
     fn default() -> Self {
         Self {
             quota_bytes: 0,
+            txn_ops_max: None,
+            request_bytes_max: None,
+            streams_max: None,
             log_bytes: 1 << 30,
             checkpoint_bytes: 32 << 20,
             memory_bytes: None,
@@ -85,6 +104,18 @@ impl Default for Bounds {
 }
 
 impl Bounds {
+    /// The most entries in each list of a transaction.
+    #[must_use]
+    pub fn txn_ops_max(&self) -> u32 {
+        self.txn_ops_max.unwrap_or(quorate_kv::check::OPS_MAX as u32)
+    }
+
+    /// The largest request.
+    #[must_use]
+    pub fn request_bytes_max(&self) -> u64 {
+        self.request_bytes_max.unwrap_or(quorate_kv::budget::VALUE_BYTES_MAX as u64)
+    }
+
     /// The part of the log that is closed to new requests, so that running ones can go on while the log frees itself.
     #[must_use]
     pub fn log_reserve_bytes(&self) -> u64 {

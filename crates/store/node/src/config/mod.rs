@@ -15,8 +15,10 @@ mod auth;
 mod auto_compaction;
 mod backup;
 mod bounds;
+mod client_ports;
 mod client_tls;
 mod default_keyspace;
+mod etcd_member;
 mod gossip_key;
 mod peer_tls;
 mod roles;
@@ -43,11 +45,13 @@ use serde::{Deserialize, Serialize};
 pub use auth::AuthConfig;
 pub use auto_compaction::{AutoCompaction, AutoCompactionMode, KeyspaceConfig};
 pub use backup::BackupConfig;
-pub use bounds::Bounds;
+pub use bounds::{Bounds, REQUEST_BYTES_MAX, TXN_OPS_MAX};
+pub use client_ports::{ClientPort, Encryption, Socket};
 pub use client_tls::ClientTlsConfig;
 pub use default_keyspace::DefaultKeyspace;
 pub use gossip_key::{GossipKey, key_ring};
-pub use peer_tls::PeerTlsConfig;
+pub use peer_tls::{PeerTlsConfig, SECRET_VARIABLE};
+pub use quorate_etcd_messages::VERSION as ETCD_VERSION;
 pub use roles::NodeRole;
 pub use secret::Secret;
 pub use workflows::{AwsConfig, ConnectionConfig, WorkflowsConfig};
@@ -77,6 +81,14 @@ pub struct Config {
     pub data: PathBuf,
     /// Where to listen for clients, like `0.0.0.0:2379`. Default: the member's `client`.
     pub listen_client: Option<String>,
+    /// In place of `listen_client`: several URLs, each `http://`, `https://`, `unix://` or `unixs://`. Default: none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub listen_client_urls: Vec<String>,
+    /// The URLs of this node in etcd's list of members. Default: the member's `client`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub advertise_client_urls: Vec<String>,
+    /// The version of etcd that clients are told, from 3.4.0 on. It changes no other answer. Flag: `--etcd-version`. Default: `"3.7.0"`.
+    pub etcd_version: Option<String>,
     /// Where to listen for other nodes. Default: the member's `peer`.
     pub listen_peer: Option<String>,
     /// URLs that serve only `/metrics`, `/version` and the health probes, like `["http://127.0.0.1:2381"]`; `https://` uses `[client_tls]`.
@@ -289,12 +301,6 @@ impl Config {
         self.members.iter().find(|member| member.id == self.node).expect("a checked configuration has its node")
     }
 
-    /// Where to listen for clients.
-    #[must_use]
-    pub fn client_address(&self) -> &str {
-        self.listen_client.as_deref().unwrap_or(&self.me().client)
-    }
-
     /// Where to listen for other nodes.
     #[must_use]
     pub fn peer_address(&self) -> &str {
@@ -342,7 +348,11 @@ impl Config {
         Ok(self)
     }
 
-    fn check(&self) -> Result<(), String> {
+    /// Checks a configuration that was put together or changed after it was read.
+    ///
+    /// # Errors
+    /// When a value is out of range, or settings contradict each other.
+    pub fn check(&self) -> Result<(), String> {
         for name in [None].into_iter().chain(self.keyspaces.keys().map(|name| Some(name.as_str()))) {
             self.auto_compaction_of(name).map_err(|why| format!("`auto_compaction_retention`: {why}"))?;
         }
@@ -386,6 +396,8 @@ impl Config {
                 return Err(format!("`{address}` is not an address to listen on, like 0.0.0.0:2379"));
             }
         }
+        self.check_client_ports()?;
+        self.check_etcd_member()?;
         if self.data.as_os_str().is_empty() {
             return Err("`data` is empty: name the folder of the log and the store".into());
         }

@@ -14,7 +14,7 @@ use super::Secret;
 use crate::folder;
 
 /// The variable that overrides `secret`. There is no flag, because other users of a machine can read command lines.
-const SECRET_VARIABLE: &str = "QUORATE_PEER_SECRET";
+pub const SECRET_VARIABLE: &str = "QUORATE_PEER_SECRET";
 const LIFETIME_DEFAULT: Duration = Duration::from_secs(90 * 86_400);
 /// The last third of a lifetime must leave time for the renewal.
 const LIFETIME_MIN: Duration = Duration::from_secs(10);
@@ -73,6 +73,10 @@ pub struct PeerTlsConfig {
     /// The secret from which the cluster's first CA is derived. It implies `auto_tls`.
     #[arg(skip)]
     pub secret: Option<Secret>,
+    /// With true, the CA changes only on request, and not after each removal. So nodes can go on joining with `secret` alone, and so can a
+    /// removed one.
+    #[arg(skip)]
+    pub keep_ca: Option<bool>,
     /// Which connections have TLS; by default all.
     #[arg(skip)]
     pub mode: Option<TlsMode>,
@@ -133,6 +137,7 @@ impl PeerTlsConfig {
             client_cert_auth: flags.client_cert_auth.or(self.client_cert_auth),
             auto_tls: flags.auto_tls.or(self.auto_tls),
             secret: secret.map_err(anyhow::Error::msg).context(SECRET_VARIABLE)?.or(self.secret),
+            keep_ca: self.keep_ca,
             mode: self.mode,
             cert_lifetime_ms: self.cert_lifetime_ms,
         };

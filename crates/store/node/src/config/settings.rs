@@ -7,7 +7,9 @@ use quorate_control::settings::{Key, Scope, Setting, Settings, Value, Values};
 use quorate_control::swami::{NAME_BYTES_MAX, PATIENCE_MAX};
 use quorate_timing::duration::{format_without_days, milliseconds};
 
-use super::{AutoCompaction, AutoCompactionMode, Bounds, Config, KeyspaceConfig, WorkflowsConfig};
+use super::{
+    AutoCompaction, AutoCompactionMode, Bounds, Config, KeyspaceConfig, REQUEST_BYTES_MAX, TXN_OPS_MAX, WorkflowsConfig,
+};
 
 /// A setting that the cluster holds.
 pub struct Declared {
@@ -25,7 +27,7 @@ pub struct Declared {
 
 /// All settings of the cluster.
 #[rustfmt::skip]
-pub const SETTINGS: [Declared; 9] = [
+pub const SETTINGS: [Declared; 11] = [
     Declared { setting: Setting::Quota, name: "quota_bytes", is_for_keyspaces: true, is_for_users: true,
         description: "The size from which puts are refused." },
     Declared { setting: Setting::AutoCompaction, name: "auto_compaction_retention", is_for_keyspaces: true, is_for_users: false,
@@ -44,6 +46,10 @@ pub const SETTINGS: [Declared; 9] = [
         description: "The [rate](../operate/tenants.md#rates) at each node. It is in no file." },
     Declared { setting: Setting::WaitForDistant, name: "wait_for_distant", is_for_keyspaces: true, is_for_users: false,
         description: "Whether [distant nodes](../store/replication.md#a-distant-member) stay members of chains. It is in no file." },
+    Declared { setting: Setting::TxnOps, name: "txn_ops_max", is_for_keyspaces: false, is_for_users: false,
+        description: "The most conditions of a transaction, and operations of each branch." },
+    Declared { setting: Setting::RequestBytes, name: "request_bytes_max", is_for_keyspaces: false, is_for_users: false,
+        description: "The largest request." },
 ];
 
 /// The longest time that the `_system` log can hold.
@@ -88,6 +94,8 @@ fn value_in(bounds: &Bounds, workflows: &WorkflowsConfig, rule: AutoCompaction, 
         Setting::WorkflowRetention => time(workflows.retention_ms),
         Setting::Rate => Value::PerSecond(0),
         Setting::WaitForDistant => Value::Switch(false),
+        Setting::TxnOps => Value::Count(bounds.txn_ops_max()),
+        Setting::RequestBytes => Value::Bytes(bounds.request_bytes_max()),
     }
 }
 
@@ -152,6 +160,10 @@ pub fn parse_value(setting: Setting, text: &str) -> Result<Value, String> {
         Setting::Quota => {
             Value::Bytes(quorate_timing::size::parse(text).map_err(|why| format!("{why}, or 0 for no quota"))?)
         }
+        Setting::RequestBytes => Value::Bytes(quorate_timing::size::parse(text)?),
+        Setting::TxnOps => {
+            Value::Count(text.parse().map_err(|_| format!("`{text}` is no number of operations, like 1024"))?)
+        }
         Setting::Rate => {
             let advice = "write a whole number like 500, or 0 for no limit";
             Value::PerSecond(text.parse().map_err(|_| format!("`{text}` is no number of requests: {advice}"))?)
@@ -179,6 +191,12 @@ pub(super) fn check(setting: Setting, value: Value) -> Result<(), String> {
         (Setting::FailoverMin, Value::Time(time)) if time > PATIENCE_MAX => {
             Err(format!("`failover_min_ms` must be at most {}", PATIENCE_MAX.as_millis()))
         }
+        (Setting::TxnOps, Value::Count(count)) if !(1..=TXN_OPS_MAX).contains(&count) => {
+            Err(format!("`txn_ops_max` (--max-txn-ops) must be from 1 to {TXN_OPS_MAX}"))
+        }
+        (Setting::RequestBytes, Value::Bytes(bytes)) if !(1..=REQUEST_BYTES_MAX).contains(&bytes) => {
+            Err(format!("`request_bytes_max` (--max-request-bytes) must be from 1 to {REQUEST_BYTES_MAX} (16 MiB)"))
+        }
         (Setting::IdempotencyTtl, Value::Time(Duration::ZERO)) => {
             Err("`idempotency_ttl_ms` is 0: no operation could be sent again in time".into())
         }
@@ -192,7 +210,7 @@ pub fn text(value: Value) -> String {
     match value {
         Value::Bytes(bytes) => bytes.to_string(),
         Value::Revisions(count) => format!("{count} revisions"),
-        Value::PerSecond(count) => count.to_string(),
+        Value::PerSecond(count) | Value::Count(count) => count.to_string(),
         Value::Switch(is_on) => is_on.to_string(),
         Value::Time(Duration::ZERO) => "0".to_owned(),
         Value::Time(time) => format_without_days(Duration::from_millis(time.as_millis() as u64)),

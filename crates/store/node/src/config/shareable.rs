@@ -11,15 +11,17 @@ const LEFT_OUT: &str = "(left out)";
 /// For each table, the settings that hold no secret. `*` stands for the name of a keyspace.
 const PLAIN: &[(&str, &str)] = &[
     ("", "cluster node data listen_client listen_peer insecure hosts zone roles feature_level_max chain system"),
-    ("", "default_keyspace auto_compaction_mode auto_compaction_retention"),
+    ("", "default_keyspace auto_compaction_mode auto_compaction_retention etcd_version"),
     ("member", "id name client peer"),
     ("keyspace.*", "auto_compaction_mode auto_compaction_retention"),
     ("bounds", "quota_bytes log_bytes checkpoint_bytes cache_bytes request_timeout_ms progress_ms idempotency_ttl_ms"),
     ("bounds", "compare_ms failover_min_ms read_rounds gateway_threads memory_bytes"),
+    ("bounds", "txn_ops_max request_bytes_max streams_max"),
     ("client_tls", "cert_file key_file trusted_ca_file client_cert_auth crl_file allowed_hostnames auto_tls"),
     ("client_tls", "allow_plain cipher_suites min_version max_version"),
     ("peer_tls", "cert_file key_file trusted_ca_file client_cert_file client_key_file crl_file cert_allowed_cn"),
     ("peer_tls", "cert_allowed_hostname skip_client_san_verification client_cert_auth auto_tls mode cert_lifetime_ms"),
+    ("peer_tls", "keep_ca"),
     ("backup", "to interval_ms keep without staging"),
     ("backup.s3", "region ca_file"),
     ("auth", "token_ttl_s bcrypt_cost audit_log public_member_list"),
@@ -29,7 +31,7 @@ const PLAIN: &[(&str, &str)] = &[
 
 /// The settings that are URLs. They keep their scheme, host and port.
 const URLS: &[(&str, &str)] = &[
-    ("", "listen_metrics sites"),
+    ("", "listen_metrics sites listen_client_urls advertise_client_urls"),
     ("backup.s3", "endpoint"),
     ("workflows", "http_allowed lambda_endpoint"),
     ("workflows.aws", "endpoint"),

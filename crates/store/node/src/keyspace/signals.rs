@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use quorate_kv::Revision;
 use quorate_model::Instant;
 use quorate_runtime::clock;
 
@@ -22,6 +23,8 @@ pub struct Signals {
     pub(super) term: AtomicU64,
     /// See [`Keyspace::announced_term`].
     announced_term: AtomicU64,
+    /// See [`Keyspace::highest_revision`].
+    highest_revision: AtomicU64,
     /// See [`Keyspace::take_head_changes`].
     head_changes: AtomicU64,
     pub(super) used: Usage,
@@ -186,6 +189,12 @@ impl Keyspace {
             self.on_term(term);
             self.signals.announced_term.fetch_max(term, Ordering::Relaxed);
         }
+    }
+
+    /// The highest revision that any handle has passed to this function, including `known`.
+    #[must_use]
+    pub fn highest_revision(&self, known: Revision) -> Revision {
+        Revision(self.signals.highest_revision.fetch_max(known.0, Ordering::Relaxed)).max(known)
     }
 
     /// How often the chain's head has changed since any handle last asked. So each change is returned once.

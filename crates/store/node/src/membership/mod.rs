@@ -103,7 +103,7 @@ impl Membership {
         let socket = bind(listen)?;
         let me = config.node_id();
         let addresses = Addresses {
-            client: resolver::own_address(&config.me().client, config.client_address()).await?,
+            client: resolver::own_address(&config.me().client, &config.client_address()).await?,
             peer: resolver::own_address(&config.me().peer, config.peer_address()).await?,
             gossip: resolver::own_address(&config.me().peer, config.peer_address()).await?,
         };
@@ -244,8 +244,20 @@ fn member(config: &Config, addresses: Addresses, records: &RecordFile) -> Member
     member
 }
 
+/// Like the port for TCP, `[::]` has both families, whatever the machine's default is.
 fn bind(listen: SocketAddr) -> anyhow::Result<UdpSocket> {
+    use rustix::net::{AddressFamily, SocketFlags, SocketType};
     let advice = "stop whoever listens there, or give this node another port";
-    let socket = UdpSocket::bind(listen).and_then(|socket| socket.set_nonblocking(true).map(|()| socket));
-    socket.with_context(|| format!("cannot listen on {listen} for datagrams (UDP): {advice}"))
+    let open = || {
+        let family = if listen.is_ipv6() { AddressFamily::INET6 } else { AddressFamily::INET };
+        let socket =
+            rustix::net::socket_with(family, SocketType::DGRAM, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK, None)?;
+        if listen.is_ipv6() {
+            rustix::net::sockopt::set_ipv6_v6only(&socket, false)?;
+        }
+        rustix::net::bind(&socket, &listen).map(|()| UdpSocket::from(socket))
+    };
+    open()
+        .map_err(std::io::Error::from)
+        .with_context(|| format!("cannot listen on {listen} for datagrams (UDP): {advice}"))
 }

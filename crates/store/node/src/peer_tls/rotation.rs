@@ -53,10 +53,12 @@ impl Rotation<'_> {
         let now_ms = clock::wall_ms();
         // A removed node must keep its links for as long as it votes.
         let may_change = state.trust.may_change_ca(now_ms) && system.iter().all(|node| state.nodes.contains_key(node));
+        let keeps_ca = self.config.peer_tls.keep_ca == Some(true);
+        let is_due = |ca: &Ca| if keeps_ca { ca.is_change_requested } else { state.is_ca_change_due() };
         let command = match &state.trust.ca {
             None => TrustCommand::Adopt(fingerprint(ring.issuing)),
             Some(ca) if ca.step < ring.step => return Ok(()), // this node's log is catching up
-            Some(ca) if may_change && state.is_ca_change_due() => self.change(ca.step, now_ms),
+            Some(ca) if may_change && is_due(ca) => self.change(ca.step, now_ms),
             Some(ca) if ca.step > ring.step => match self.follow(ca, &state).await {
                 Err(error) if may_change && ca.stage != Stage::Settled && error.is::<SecretLost>() => {
                     self.change(ca.step, now_ms)

@@ -169,7 +169,7 @@ impl Draft {
             }
             survey(&keyspace.name, keyspace.replication, members(*number).unwrap_or(&keyspace.founders), content);
         }
-        complete(config, &salvage, default, &known, &held)
+        complete(config, &salvage, default, &known, &held, &[])
     }
 
     /// Replaces the old folder by the new one, and returns the new path of the old one.
@@ -182,13 +182,14 @@ impl Draft {
 }
 
 /// Completes the data folder of a new cluster that consists of `config`'s node alone. `known` has the decisions of the old cluster's
-/// `_system` log, `held` the names of the folders of its keyspaces.
+/// `_system` log, `held` the names of the folders of its keyspaces. The nodes with the `expected` peer addresses are registered.
 fn complete(
     config: &Config,
     salvage: &Salvage<'_>,
     mut default: SalvagedKeyspace,
     known: &State,
     held: &BTreeMap<u32, u64>,
+    expected: &[String],
 ) -> anyhow::Result<()> {
     let default_keyspace = DefaultKeyspace::setting_for(known.default_replication());
     let alone = Config { default_keyspace, ..alone(config, salvage.cluster) };
@@ -200,6 +201,10 @@ fn complete(
         log.replay(paxos::Record::Base(Box::new(base)));
     }
     log.machine_mut().restore(known.alone(salvage.me, alone.me().addresses(), held));
+    for peer in expected {
+        let addresses = swami::Addresses { peer: peer.clone(), client: String::new() };
+        log.machine_mut().apply(0, &swami::Command::Register(addresses));
+    }
     log.begin_alone();
     default.write(salvage)?;
     drop(default); // closes its store

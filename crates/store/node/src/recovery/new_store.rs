@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, bail};
 use quorate_backup::entry::REVISION_MAX;
 use quorate_control::swami::Replication;
-use quorate_kv::{Command, HistoryEntry, LeaseId, Revision, Table as _};
+use quorate_kv::{Command, EventKind, HistoryEntry, KeyValue, LeaseId, Revision, Table as _};
 use quorate_model::{Machine, NodeId, Wire as _};
 use quorate_protocols::chain::Sessions;
 use quorate_protocols::paxos::{Ballot, log};
@@ -39,8 +39,22 @@ impl Bump {
 /// See the module.
 pub struct NewStore {
     kv: Kv,
+    largest: Largest,
+    /// The revision of the last put, and how many puts it has so far.
+    last_puts: (Revision, u32),
     /// Dropped last, because `kv` holds one of its tables.
     store: Store,
+}
+
+/// The largest requests that have written a store, as far as its history shows.
+#[derive(Default)]
+pub(super) struct Largest {
+    /// The key of the largest version.
+    pub key: Vec<u8>,
+    /// The size of that key and its value.
+    pub bytes: u64,
+    /// The most puts of one revision.
+    pub put_count: u32,
 }
 
 impl NewStore {
@@ -49,7 +63,8 @@ impl NewStore {
         std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
         let store = Store::open(folder.join("store"), &StoreOptions::default())?;
         // A blank table goes to disk piece by piece.
-        Ok(Self { kv: Kv::new(store.table("kv")?.blank(), 0), store })
+        let kv = Kv::new(store.table("kv")?.blank(), 0);
+        Ok(Self { kv, largest: Largest::default(), last_puts: (Revision(0), 0), store })
     }
 
     /// What the store holds so far.
@@ -64,8 +79,25 @@ impl NewStore {
     /// When the key is too long, or the disk fails.
     pub fn push(&mut self, entry: HistoryEntry) -> io::Result<()> {
         check_key(&entry.kv.key)?;
+        if entry.kind == EventKind::Put {
+            self.measure(&entry.kv);
+        }
         self.kv.import(entry);
         wait_until_stored(&self.store, || !self.kv.table().is_busy())
+    }
+
+    fn measure(&mut self, put: &KeyValue) {
+        let bytes = (put.key.len() + put.value.len()) as u64;
+        if bytes > self.largest.bytes {
+            (self.largest.key, self.largest.bytes) = (put.key.to_vec(), bytes);
+        }
+        let (revision, count) = self.last_puts;
+        self.last_puts = (put.mod_revision, if revision == put.mod_revision { count + 1 } else { 1 });
+        self.largest.put_count = self.largest.put_count.max(self.last_puts.1);
+    }
+
+    pub(super) fn largest(&self) -> &Largest {
+        &self.largest
     }
 
     /// Raises the revision and the compacted revision to at least these.

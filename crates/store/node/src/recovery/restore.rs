@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use quorate_backup::{Checksum, SavedKeyspace, SavedSettings, Snapshot, Totals, damaged};
 use quorate_control::auth::{self, Table as Auth};
-use quorate_control::settings::{self, Settings};
+use quorate_control::settings::{self, Setting, Settings, Value};
 use quorate_control::swami::{Answer, CHAIN_LENGTH_MAX, Command, Founded, NewKeyspace, Replication, System};
 use quorate_kv::Revision;
 use quorate_model::Feature;
@@ -21,10 +21,11 @@ use quorate_runtime::clock;
 use serde::Serialize;
 
 use super::keyspace::Salvage;
-use super::new_store::{Bump, NewStore, check_key};
+use super::new_store::{Bump, Largest, NewStore, check_key};
 use super::replacement::{DraftFolder, check_empty, finish_replacement, sync_name};
 use super::{complete, decisions, system_of};
-use crate::config::{Config, DefaultKeyspace};
+use crate::config::settings::in_force;
+use crate::config::{Config, DefaultKeyspace, REQUEST_BYTES_MAX, TXN_OPS_MAX};
 use crate::keyspace::Role;
 use crate::mounts::LogStart;
 use crate::snapshot;
@@ -58,6 +59,8 @@ pub struct NewCluster {
     held: BTreeMap<u32, u64>,
     /// How many copies the keyspaces had that are no chains, and were on several nodes.
     copies: BTreeMap<u32, u32>,
+    /// The peer addresses of the nodes that are to join.
+    expected: Vec<String>,
     restored: Restored,
     folder: DraftFolder,
     created: CreatedFolder,
@@ -100,10 +103,18 @@ impl NewCluster {
             settings: Settings::default(),
             held: BTreeMap::new(),
             copies: BTreeMap::new(),
+            expected: Vec::new(),
             restored: Restored::default(),
             folder,
             created,
         })
+    }
+
+    /// Lets the new cluster know the other members of the configuration, so that they join without being added.
+    #[must_use]
+    pub fn expecting_others(mut self) -> Self {
+        self.expected = self.config.others().map(|member| member.peer.clone()).collect();
+        self
     }
 
     /// Fills and completes the folder from a snapshot in any format. Calls `progress` for each version that it reads.
@@ -177,11 +188,15 @@ impl NewCluster {
             return Ok(());
         }
         let is_too_new = |key: &settings::Key| self.config.feature_level_max.is_some_and(|max| max < key.level());
-        if saved.commanded.keys().any(is_too_new) {
-            tracing::warn!("rates and the quotas of users are not restored: restore without `feature_level_max`");
+        if saved.commanded.keys().chain(saved.adopted.keys()).any(is_too_new) {
+            tracing::warn!(
+                "rates, limits and the quotas of users are not restored: restore without `feature_level_max`"
+            );
             saved.commanded.retain(|key, _| !is_too_new(key));
+            saved.adopted.retain(|key, _| !is_too_new(key));
         }
-        let level = saved.commanded.keys().map(settings::Key::level).max().unwrap_or(Feature::ClusterSettings.level());
+        let levels = saved.commanded.keys().chain(saved.adopted.keys()).map(settings::Key::level);
+        let level = levels.max().unwrap_or(Feature::ClusterSettings.level());
         decide(&mut self.system, &Command::Level(level))?;
         for (old_number, copies) in saved.least_copies {
             // A keyspace that was created while the snapshot was saved is not in it.
@@ -222,6 +237,7 @@ impl NewCluster {
         state.settings = self.settings.clone().into();
         self.restored.users = auth.users.len();
         self.check_users(&auth)?;
+        self.warn_of_limits();
         for (name, _) in auth.users.iter().filter(|(_, user)| user.has_unusable_password()) {
             tracing::warn!("user {name:?} cannot log in, since its hash costs too much: give it a new password");
         }
@@ -244,12 +260,31 @@ impl NewCluster {
         self.store.finish(me, replication, self.bump)?;
         let default = salvage.restored(0, replication, system_of(me)?)?;
         (self.restored.revision, self.restored.keys) = (default.content.revision, default.content.keys);
-        complete(&self.config, &salvage, default, &state, &self.held)?;
+        complete(&self.config, &salvage, default, &state, &self.held, &self.expected)?;
         self.folder.install()?;
         if let Some(data) = &self.created.0 {
             sync_name(data).with_context(|| format!("cannot make {} durable", data.display()))?;
         }
         Ok(self.restored)
+    }
+
+    /// Says which limits of requests the clients of the old cluster have exceeded.
+    fn warn_of_limits(&self) {
+        let own = self.config.settings();
+        let limit = |setting| in_force(&self.settings, &settings::Key::of_cluster(setting), &own);
+        let Largest { key, bytes, put_count } = self.store.largest();
+        if matches!(limit(Setting::RequestBytes), Value::Bytes(max) if *bytes > max) {
+            tracing::warn!(
+                "the key `{}` has had {bytes} bytes, which no client can write again: raise `request_bytes_max` (--max-request-bytes), \
+                 up to {REQUEST_BYTES_MAX}",
+                key.escape_ascii()
+            );
+        }
+        if matches!(limit(Setting::TxnOps), Value::Count(max) if *put_count > max) {
+            tracing::warn!(
+                "one transaction has put {put_count} keys, which would be refused: raise `txn_ops_max` (--max-txn-ops), up to {TXN_OPS_MAX}"
+            );
+        }
     }
 
     /// Creates a keyspace on this node, with all its shards, unless it exists. Returns its new number.

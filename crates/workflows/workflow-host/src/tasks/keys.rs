@@ -79,7 +79,7 @@ pub(super) fn txn(frontend: &Frontend, value: &Value) -> Result<Txn, CallFailure
         success: then.into_iter().map(op).collect(),
         failure: r#else.into_iter().map(op).collect(),
     };
-    let checked = quorate_kv::check::txn(&txn, frontend.limits.txn_ops_max);
+    let checked = quorate_kv::check::txn(&txn, frontend.limits.requests.txn_ops_max());
     checked.map_err(|refused| CallFailure::new("Quorate.Refused", quorate_frontend::Error::from(refused)))?;
     Ok(txn)
 }

@@ -80,8 +80,8 @@ pub(super) struct Leading<C> {
     pub read_barrier: u64,
     /// The last slot that is ordered.
     pub last: u64,
-    /// The last slot of each batch that is ordered and not chosen.
-    pub window: VecDeque<u64>,
+    /// The last slot and the weight of each batch that is ordered and not chosen.
+    pub window: VecDeque<(u64, usize)>,
     pub peers: BTreeMap<NodeId, Peer>,
     pub proposals: Proposals<C>,
     pub round: Round,

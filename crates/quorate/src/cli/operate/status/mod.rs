@@ -12,9 +12,11 @@ use quorate_cluster_client::{Error, START};
 use quorate_command_line::{Line, Remote, Table, left, right};
 use quorate_etcd_messages::etcdserverpb as pb;
 use quorate_etcd_messages::etcdserverpb::maintenance_client::MaintenanceClient;
+use quorate_etcd_messages::metadata::TAKES_NO_REVISION;
 use quorate_gateway::v1::{CHAINS_PATH, CanLose, ChainList, SETTINGS_PATH};
 use quorate_node::settings::Overview;
 use serde::Serialize;
+use tonic::metadata::MetadataValue;
 
 use super::{chain, settings};
 
@@ -112,7 +114,9 @@ fn add_places(rows: &mut [&mut Row], lists: &[Option<ChainList>]) {
 
 async fn status_of(remote: &Remote, endpoint: &str) -> Result<pb::StatusResponse, Error> {
     let mut maintenance = MaintenanceClient::new(remote.cluster().connect_to(endpoint).await?);
-    Ok(maintenance.status(remote.request(pb::StatusRequest {})).await.map_err(Error::of_read)?.into_inner())
+    let mut request = remote.request(pb::StatusRequest {});
+    request.metadata_mut().insert(TAKES_NO_REVISION, MetadataValue::from_static("true"));
+    Ok(maintenance.status(request).await.map_err(Error::of_read)?.into_inner())
 }
 
 fn lines(rows: &[Row]) -> Vec<Line> {

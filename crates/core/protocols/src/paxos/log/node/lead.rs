@@ -93,15 +93,17 @@ impl<M: Machine> Node<M> {
         }
     }
 
-    /// The waiting commands that fit one message. A change of members ends the batch.
+    /// The waiting commands that fit one message, and the window. A change of members ends the batch.
     fn next_batch(&mut self, now: Instant) -> Vec<Item<M::Command>> {
         let (mut weight, mut batch) = (0, Vec::new());
         let may_change = self.may_change_members(now);
         let Phase::Leading(leading) = &mut self.phase else { return batch };
+        let ordered: usize = leading.window.iter().map(|(_, weight)| weight).sum();
         while (may_change || !leading.proposals.is_change_next())
             && let Some(entry) = leading.proposals.next_if(|next| {
                 weight += next;
-                weight <= self.options.batch_weight_max || batch.is_empty()
+                let fits_window = ordered == 0 || ordered + weight <= self.options.window_weight_max;
+                fits_window && (weight <= self.options.batch_weight_max || batch.is_empty())
             })
         {
             let item = Item::Entry(entry);
@@ -119,7 +121,7 @@ impl<M: Machine> Node<M> {
         let Phase::Leading(leading) = &mut self.phase else { return };
         let first = leading.last + 1;
         leading.last += items.len() as u64;
-        leading.window.push_back(leading.last);
+        leading.window.push_back((leading.last, items.iter().map(Self::weight).sum()));
         let ballot = leading.ballot;
         let batches = self.in_batches(first, items);
         self.mark_beside_vote(cx);
@@ -269,7 +271,7 @@ impl<M: Machine> Node<M> {
             self.send_chosen(peer, cx);
         }
         let Phase::Leading(leading) = &mut self.phase else { return };
-        while leading.window.front().is_some_and(|last| *last <= applied) {
+        while leading.window.front().is_some_and(|(last, _)| *last <= applied) {
             leading.window.pop_front();
         }
         if self.replica.members.since() == applied {

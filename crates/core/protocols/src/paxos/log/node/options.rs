@@ -12,6 +12,8 @@ pub struct NodeOptions {
     /// How many batches may be ordered and not chosen, and how many may be in flight to one member. What comes meanwhile gathers into the
     /// next batch.
     pub window_len_max: usize,
+    /// Approximate bytes of the batches that are ordered and not chosen. A single one may weigh more.
+    pub window_weight_max: usize,
     /// How many commands may wait to be ordered.
     pub waiting_len_max: usize,
     /// Their approximate size in bytes. A single one may weigh more.
@@ -56,6 +58,7 @@ impl Default for NodeOptions {
         Self {
             batch_weight_max: 1 << 20,
             window_len_max: 16,
+            window_weight_max: 24 << 20,
             waiting_len_max: 64 << 10,
             waiting_weight_max: 32 << 20,
             kept_weight_max: 16 << 20,

@@ -23,14 +23,14 @@ const VALUE_BYTES: usize = 16;
 /// What is wrong with a file, and where.
 #[derive(Debug, thiserror::Error)]
 #[error("line {line}, column {column}: {reason}")]
-pub(super) struct Flaw {
+pub(crate) struct Flaw {
     line: usize,
     column: usize,
     reason: String,
 }
 
 /// Reads the one document in `text`. `fill` replaces the substitutions in each text and key.
-pub(super) fn parse(text: &str, fill: &mut dyn FnMut(&str) -> String) -> Result<Value, Flaw> {
+pub(crate) fn parse(text: &str, fill: &mut dyn FnMut(&str) -> String) -> Result<Value, Flaw> {
     let parser = Parser::new_from_str(text);
     let mut reader =
         Reader { text, parser, fill, anchors: HashMap::new(), at: Marker::new(0, 1, 0), bytes: 0, deepest: 0 };
