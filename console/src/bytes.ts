@@ -33,6 +33,12 @@ export function fromField(row: object, name: string): Bytes {
   return text === undefined ? fromBase64(fields[`${name}_base64`]) : fromText(text);
 }
 
+/** The other way round. */
+export function asField(name: string, bytes: Bytes): Record<string, string> {
+  const text = decoded(bytes);
+  return text === undefined ? { [`${name}_base64`]: btoa(bytes) } : { [name]: text };
+}
+
 export function escaped(bytes: string): string {
   return bytes.replace(UNUSUAL, (part) => {
     const character = decoded(part);

@@ -2,9 +2,8 @@
 //
 // Rejected: loading each page at its first visit. The node may be gone by then, or run another release.
 
-import type { ComponentType } from "preact";
+import type { ComponentProps, ComponentType } from "preact";
 import { Failure } from "./api/http";
-import type { User } from "./api/user";
 import { Loaded } from "./parts/basics";
 import type { Polled } from "./poll";
 import { Store, useStore } from "./store";
@@ -18,12 +17,12 @@ import("./pages/more").then(
 );
 
 /** Stands for one of these pages until it has come. */
-export function later(name: keyof Pages): ComponentType<{ user: User }> {
-  return ({ user }) => (
+export function later<Name extends keyof Pages>(name: Name): ComponentType<ComponentProps<Pages[Name]>> {
+  return (props) => (
     <Loaded from={useStore(pages)}>
       {(loaded) => {
-        const View: ComponentType<{ user: User }> = loaded[name];
-        return <View user={user} />;
+        const View = loaded[name] as ComponentType<typeof props>;
+        return <View {...props} />;
       }}
     </Loaded>
   );

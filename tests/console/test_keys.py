@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import json
 
 import pytest
 from playwright.sync_api import expect
@@ -164,3 +165,56 @@ def test_ten_tabs_share_one_stream_which_is_closed_while_its_tab_is_hidden(node,
     put(node, "second", "2")
     tabs[-1].page.evaluate(SET_HIDDEN, False)
     expect(tabs[-1].card("Changes").get_by_role("link")).to_have_text(["second", "first"])
+
+
+def test_an_old_revision_is_restored_also_after_a_deletion(node, visit):
+    for value in ("good", "bad"):
+        put(node, "flag", value)
+    node.call("kv/deleterange", key=b64("flag"))
+    tab = visit(f"{node.url}/console/#/keys?key=flag")
+    oldest = tab.card("History").locator("details").last
+    oldest.locator("summary").click()
+    with tab.asked("Restore", oldest, refusal="exists already"):
+        tab.page.evaluate(SET_HIDDEN, True)  # so the page does not see the next change
+        put(node, "flag", "theirs")
+    tab.page.evaluate(SET_HIDDEN, False)
+    expect(tab.card("History").locator("details")).to_have_count(4)
+    oldest.locator("summary").click()
+    with tab.asked("Restore", oldest) as dialog:
+        expect(dialog.locator("del, ins")).to_have_text(["theirs", "good"])
+    assert stored(node, "flag") == [b"good"]
+
+
+def test_a_prefix_is_exported_and_imported_after_a_preview(node, visit, folder):
+    for key, value in {"app/a": "one", b"app/\xff": b"\x80", "other": "x"}.items():
+        put(node, key, value)
+    tab, file = visit(f"{node.url}/console/#/keys?prefix=app/"), folder / "keys.json"
+    tab.button("Files").click()
+    with tab.page.expect_download() as download:
+        tab.do("Export")
+    download.value.save_as(file)
+    exported = node.quorate("key", "export", "app/")
+    assert json.loads(file.read_text()) == json.loads(exported)
+
+    put(node, "app/a", "two")
+    put(node, "app/new", "x")
+    node.call("kv/deleterange", key=b64(b"app/\xff"))
+    files, chooser = tab.card("Files"), tab.page.get_by_label("File to import")
+    chooser.set_input_files(file)
+    expect(files).to_contain_text("1 to create, 1 to change, 0 to delete")
+    files.get_by_role("checkbox").check()
+    files.get_by_text("app/a", exact=True).click()
+    expect(files.locator("del, ins")).to_have_text(["two", "one"])
+    tab.audit()
+    put(node, "app/new", "theirs")
+    tab.do("Import", refusal="changed since the preview")
+    assert stored(node, "app/a") == [b"two"]
+
+    file.write_text('{"keys": [{"key": "a", "value": 1}]}')
+    chooser.set_input_files(file)
+    expect(files).to_contain_text("must be one text")
+    file.write_text(exported, encoding="utf-16")
+    chooser.set_input_files(file)
+    tab.do("Import")
+    assert node.quorate("key", "export", "app/") == exported
+    assert stored(node, "other") == [b"x"]

@@ -21,8 +21,12 @@ export async function download(path: string): Promise<{ name: string; bytes: num
     throw new Failure(0, "The file broke off, and nothing was saved.", false);
   });
   const name = /filename="(.+)"/.exec(response.headers.get("content-disposition") ?? "")?.[1] ?? "quorate";
+  save(blob, name);
+  return { name, bytes: blob.size };
+}
+
+export function save(blob: Blob, name: string): void {
   const href = URL.createObjectURL(blob);
   Object.assign(document.createElement("a"), { href, download: name }).click();
   setTimeout(() => URL.revokeObjectURL(href), HANDOVER_MS);
-  return { name, bytes: blob.size };
 }

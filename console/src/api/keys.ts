@@ -73,12 +73,16 @@ export async function loadCount(prefix: Bytes, signal: AbortSignal): Promise<Int
   return (await get<api.KeyCount>(`v1/keys/count?prefix=${inUrl(prefix)}`, signal)).count;
 }
 
+/** A key as `/v3` gives it. */
+export type EntryRow = Partial<Record<"value" | "mod_revision" | "create_revision" | "version" | "lease", string>>;
+
 /** `null` if the key does not exist. */
 export async function loadEntry(key: Bytes, signal?: AbortSignal): Promise<Entry | null> {
-  type Row = { value?: string; mod_revision?: string; create_revision?: string; version?: string; lease?: string };
-  const { kvs } = await request<{ kvs?: Row[] }>("POST", "v3/kv/range", { json: { key: btoa(key) }, signal });
-  if (!kvs?.[0]) return null;
-  const { value, mod_revision = "0", create_revision = "0", version = "0", lease } = kvs[0];
+  const { kvs } = await request<{ kvs?: EntryRow[] }>("POST", "v3/kv/range", { json: { key: btoa(key) }, signal });
+  return kvs?.[0] ? asEntry(kvs[0]) : null;
+}
+
+export function asEntry({ value, mod_revision = "0", create_revision = "0", version = "0", lease }: EntryRow): Entry {
   const hex = lease && BigInt.asUintN(64, BigInt(lease)).toString(16);
   return { value: fromBase64(value), revision: mod_revision, created: create_revision, version, lease: hex };
 }
@@ -100,17 +104,22 @@ export function asChange(row: Change): Change {
 /** What a write expects of its key: this entry, no entry, or anything in a keyspace that cannot compare. */
 export type Expected = Entry | null | "anything";
 
+/** A put, or without `value` a deletion. */
+export interface Write {
+  key: Bytes;
+  value?: Bytes;
+  expected: Entry | null;
+}
+
 /** A key that has a lease keeps it. */
 export async function put(key: Bytes, value: Bytes, expected: Expected): Promise<void> {
-  const json = { key: btoa(key), value: btoa(value) };
-  if (expected === "anything") return send("put", json);
-  return writeIf(key, expected, { request_put: { ...json, ignore_lease: Boolean(expected?.lease) } });
+  if (expected === "anything") return send("put", { key: btoa(key), value: btoa(value) });
+  return writeOne({ key, value, expected });
 }
 
 export async function remove(key: Bytes, expected: Expected): Promise<void> {
-  const json = { key: btoa(key) };
-  if (expected === "anything") return send("deleterange", json);
-  return writeIf(key, expected, { request_delete_range: json });
+  if (expected === "anything") return send("deleterange", { key: btoa(key) });
+  return writeOne({ key, expected });
 }
 
 /** `/v3` answers 503 also to a write that timed out, and that may still take effect. */
@@ -123,11 +132,27 @@ async function send<T>(call: string, json: object): Promise<T> {
   }
 }
 
-async function writeIf(key: Bytes, expected: Entry | null, write: object): Promise<void> {
-  const compare = [{ key: btoa(key), target: "MOD", result: "EQUAL", mod_revision: expected?.revision ?? "0" }];
-  const { succeeded } = await send<{ succeeded?: boolean }>("txn", { compare, success: [write] });
-  if (!succeeded) {
-    const why = expected ? `the key has changed since revision ${expected.revision}` : "the key exists already";
-    throw new Failure(412, `Nothing was written: ${why}.`);
-  }
+function writeOne(write: Write): Promise<void> {
+  const { expected } = write;
+  return writeAll(
+    [write],
+    expected ? `the key has changed since revision ${expected.revision}` : "the key exists already",
+  );
+}
+
+/** Writes at one revision, or fails with `why` if a key is not as expected. */
+export async function writeAll(writes: Write[], why: string): Promise<void> {
+  const compare = writes.map(({ key, expected }) => ({
+    key: btoa(key),
+    target: "MOD",
+    result: "EQUAL",
+    mod_revision: expected?.revision ?? "0",
+  }));
+  const success = writes.map(({ key, value, expected }) =>
+    value === undefined
+      ? { request_delete_range: { key: btoa(key) } }
+      : { request_put: { key: btoa(key), value: btoa(value), ignore_lease: Boolean(expected?.lease) } },
+  );
+  const { succeeded } = await send<{ succeeded?: boolean }>("txn", { compare, success });
+  if (!succeeded) throw new Failure(412, `Nothing was written: ${why}.`);
 }

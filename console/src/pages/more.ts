@@ -2,6 +2,7 @@
 
 export { BackupsPage } from "./backups";
 export { JlbPage } from "./jlb";
+export { KeyFiles } from "./keys/files";
 export { ServicesPage } from "./services";
 export { TourPage } from "./tour";
 export { TracesPage } from "./traces";

@@ -1,19 +1,28 @@
 // The changes of a key that are not compacted, each with its difference from the one before.
 
 import { useState } from "preact/hooks";
-import { type Change, historyPath, loadHistory } from "../../api/keys";
-import type { Bytes } from "../../bytes";
+import { type Change, type Entry, historyPath, loadHistory, put } from "../../api/keys";
+import { type Bytes, escaped } from "../../bytes";
 import { size } from "../../format";
+import { Action } from "../../parts/action";
 import { Badge, Card, Empty, Loaded } from "../../parts/basics";
 import { Difference } from "../../parts/difference";
 import { Pager, usePages } from "../../parts/pager";
 import { usePoll } from "../../poll";
 
-/** Another `revision` of the key loads the newest page again. */
-export function KeyHistory({ name, revision }: { name: Bytes; revision?: string }) {
+interface Props {
+  name: Bytes;
+  now: Entry | null;
+  /** What the user needs to restore a revision. */
+  lacks?: string;
+}
+
+/** Another revision of the key loads the newest page again. */
+export function KeyHistory(props: Props) {
+  const { name, now } = props;
   const pages = usePages(historyPath(name));
   const isDots = name === "." || name === ".."; // browsers resolve these in a path, however they are encoded
-  const subject = pages.trail.length > 0 ? pages.path : `${pages.path} ${revision}`;
+  const subject = pages.trail.length > 0 ? pages.path : `${pages.path} ${now?.revision}`;
   const polled = usePoll(subject, 30_000, isDots ? undefined : (signal) => loadHistory(pages.path, signal));
   if (isDots) return null;
   return (
@@ -23,7 +32,13 @@ export function KeyHistory({ name, revision }: { name: Bytes; revision?: string 
           <>
             <div class="history">
               {changes.map((change, at) => (
-                <Step key={String(change.revision)} change={change} earlier={changes[at + 1]} isFirst={at === 0} />
+                <Step
+                  key={String(change.revision)}
+                  {...props}
+                  change={change}
+                  earlier={changes[at + 1]}
+                  isFirst={at === 0}
+                />
               ))}
             </div>
             {changes.length === 0 && <Empty title="No change is known" />}
@@ -38,7 +53,7 @@ export function KeyHistory({ name, revision }: { name: Bytes; revision?: string 
   );
 }
 
-function Step({ change, earlier, isFirst }: { change: Change; earlier?: Change; isFirst: boolean }) {
+function Step({ change, earlier, isFirst, ...key }: Props & { change: Change; earlier?: Change; isFirst: boolean }) {
   const [isOpen, setOpen] = useState(isFirst && earlier !== undefined);
   const value = (one?: Change) => (one?.type === "put" ? one.value : undefined);
   return (
@@ -48,7 +63,21 @@ function Step({ change, earlier, isFirst }: { change: Change; earlier?: Change; 
         {change.type === "put" && <small>{size(change.value.length)}</small>}
       </summary>
       {isOpen && (earlier || change.type === "put") && <Difference before={value(earlier)} after={value(change)} />}
+      {isOpen && change.type === "put" && change.value !== key.now?.value && <Restore {...key} change={change} />}
     </details>
+  );
+}
+
+/** Writes the value of an old revision as a new one. */
+function Restore({ name, now, lacks, change: { revision, value } }: Props & { change: Change }) {
+  const perform = () =>
+    put(name, value, now).then(() => `${escaped(name)} has the value of revision ${revision} again.`);
+  return (
+    <footer>
+      <Action verb="Restore" title={`Restore revision ${revision} of ${escaped(name)}?`} {...{ lacks, perform }}>
+        <Difference before={now?.value} after={value} />
+      </Action>
+    </footer>
   );
 }
 

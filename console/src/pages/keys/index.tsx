@@ -6,6 +6,7 @@ import { Failure } from "../../api/http";
 import { loadEntry, put } from "../../api/keys";
 import type { User } from "../../api/user";
 import { type Bytes, escaped, fromText, unescaped } from "../../bytes";
+import { later } from "../../later";
 import { Action } from "../../parts/action";
 import { Empty, Page } from "../../parts/basics";
 import { ChoiceFilter, TextFilter } from "../../parts/filter";
@@ -16,6 +17,7 @@ import { Changes } from "./changes";
 import { KeyView } from "./key";
 import { Level } from "./level";
 
+const KeyFiles = later("KeyFiles");
 const DELIMITERS: [string, string][] = [
   ["", "Split at /"],
   [":", "Split at :"],
@@ -34,6 +36,7 @@ export function KeysPage({ user }: { user: User }) {
   // What may be asked about a key depends on its keyspace.
   const isSettled = !user.mayList("keyspace") || Boolean(listed.value ?? listed.failure);
   const [follows, setFollows] = useState(false);
+  const [showsFiles, setShowsFiles] = useState(false);
 
   const create = async (fields: FormData) => {
     const created = unescaped(String(fields.get("key")));
@@ -47,6 +50,9 @@ export function KeysPage({ user }: { user: User }) {
     <>
       <button type="button" disabled={!user.mayReadPrefix(prefix)} onClick={() => setFollows(!follows)}>
         {follows ? "Stop following" : "Follow changes"}
+      </button>
+      <button type="button" aria-expanded={showsFiles} onClick={() => setShowsFiles(!showsFiles)}>
+        Files
       </button>
       <Action verb="Create" title="Create a key" lacks={user.lacksAnyWrite()} perform={create}>
         <label>
@@ -87,11 +93,12 @@ export function KeysPage({ user }: { user: User }) {
       <div class="browser">
         <Level {...{ user, prefix, delimiter, search }} chosen={key} />
         <div class="stack">
+          {isSettled && showsFiles && <KeyFiles {...{ user, prefix }} compares={(one) => canCompare(keyspaces, one)} />}
           {isSettled && follows && user.mayReadPrefix(prefix) && (
             <Changes prefix={prefix} keyspace={holder(keyspaces, prefix)} onDisplaced={() => setFollows(false)} />
           )}
           {isSettled && key && <KeyView key={key} user={user} name={key} compares={canCompare(keyspaces, key)} />}
-          {!key && !follows && (
+          {!key && !follows && !showsFiles && (
             <div class="card">
               <Empty title="No key is chosen">Choose one to see its value and its history, or to edit it.</Empty>
             </div>

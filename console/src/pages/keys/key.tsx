@@ -76,7 +76,7 @@ export function KeyView({ user, name, compares }: Props & { user: User }) {
           )}
         </Loaded>
       </Card>
-      {compares && entry !== undefined && <KeyHistory name={name} revision={entry?.revision} />}
+      {compares && entry !== undefined && <KeyHistory name={name} now={entry} lacks={lacks} />}
     </>
   );
 }
