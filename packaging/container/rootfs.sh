@@ -7,6 +7,8 @@ repository=$(dirname "$(realpath "$0")")/../..
 user=65532
 
 install -D "$binary" "$root/usr/bin/quorate"
+install -d "$root/usr/local/bin"
+ln -sf ../../bin/quorate "$root/usr/local/bin/etcd" # where etcd's image has its program
 for library in $(ldd "$binary" | grep -o '/[^ ]*'); do
     install -D "$library" "$root$library"
 done

@@ -32,8 +32,7 @@ quorate ($version) unstable; urgency=medium
 END
 
 install -D --strip "$binary" $root/usr/bin/quorate
-put $root/lib/systemd/system/quorate.service <"$here/quorate.service"
-put $root/lib/systemd/system/quorate-jlb@.service <"$here/quorate-jlb@.service"
+install -D -m 644 -t $root/lib/systemd/system "$here"/*.service
 install -D -m 600 "$here/default" $root/etc/default/quorate # both may get secrets
 install -D -m 600 "$here/default-jlb" $root/etc/default/quorate-jlb
 install -D -m 644 -t $share/quorate "$here/../quorate.toml" "$here"/../monitoring/{,proxy-,jlb-}{rules.yml,dashboard.json} "$here"/../routing/*.conf

@@ -41,7 +41,7 @@ def test_it_installs_without_starting() -> None:
     sh(INSTALL)
     assert unit("ActiveState") == "inactive"
     assert sh("stat -c %a /etc/default/quorate") == "600"
-    assert sh("systemd-analyze verify --man=no quorate.service 2>&1") == ""
+    assert sh("systemd-analyze verify --man=no quorate.service quorate-proxy.service 2>&1") == ""
     assert "found" in sh("zcat /usr/share/man/man1/quorate-serve.1.gz")
     sh("source /usr/share/bash-completion/completions/quorate; complete -p quorate")
 
