@@ -26,7 +26,7 @@ from rig.programs import from_conda
 
 CHART = ROOT / "packaging/helm/quorate"
 NAMESPACE, USER = "shop", 65532
-API_HOST = "192.0.2.1"
+API_HOST, IPV6_PREFIX = "192.0.2.1", "2001:db8::"
 ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 #: Until then, the name of a pod has no address, or that of its last start.
 NAME_DELAY_S = 3
@@ -45,10 +45,13 @@ class Kubernetes:
         self.ca = folder / "certificates/apiserver.crt"
         run(ROOT / "packaging/container/rootfs.sh", binary, self.image)
         self.hosts, self.guard = folder / "hosts", threading.Lock()
-        self.hosts.touch(0o644)
+        self.hosts.write_text("127.0.0.1 localhost\n")
         self.names: dict[str, str] = {}
         self.pods: dict[str, Pod] = {}
         self.addresses = itertools.count(20)
+        #: The user and group that a policy gives to pods which name none, and whether pods have only IPv6.
+        self.user, self.is_ipv6 = USER, False
+        ip("addr", "add", f"{IPV6_PREFIX}1/64", "dev", network.bridge, "nodad")
         self.send("POST /api/v1/namespaces", {"metadata": {"name": NAMESPACE, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}})
         self.send(f"POST /api/v1/namespaces/{NAMESPACE}/serviceaccounts", {"metadata": {"name": "default"}})
         for zone in ZONES:
@@ -105,7 +108,7 @@ class Kubernetes:
     def volume(self, claim: str) -> Path:
         folder = self.folder / "volumes" / claim
         folder.mkdir(0o770, parents=True, exist_ok=True)
-        os.chown(folder, 0, USER)
+        os.chown(folder, 0, self.user)
         folder.chmod(0o2770)
         return folder
 
@@ -128,6 +131,7 @@ class Pod(Process):
         self.kubernetes, self.name, self.template = kubernetes, name, owner["spec"]["template"]
         self.place = min(set(range(POD_COUNT_MAX)) - {pod.place for pod in kubernetes.pods.values()})
         self.spec, [self.container] = self.template["spec"], self.template["spec"]["containers"]
+        self.user = self.spec["securityContext"].get("runAsUser", kubernetes.user)
         self.machine = f"in-{ZONES[int(name.rpartition('-')[2]) % len(ZONES)]}"
         claims = [{"name": it["metadata"]["name"], "persistentVolumeClaim": {"claimName": f"{it['metadata']['name']}-{name}"}}
                   for it in owner["spec"].get("volumeClaimTemplates", [])]
@@ -140,22 +144,27 @@ class Pod(Process):
 
     def connect(self, service: str | None) -> None:
         network, space = self.kubernetes.network, self.kubernetes.network.space(self.place)
-        self.host = f"{network.subnet}.{next(self.kubernetes.addresses)}"
-        ip("-n", space, "addr", "flush", "dev", "eth0")
-        ip("-n", space, "addr", "add", f"{self.host}/24", "dev", "eth0")
+        number = next(self.kubernetes.addresses)
+        self.host = address = f"{network.subnet}.{number}"
+        ip("-n", space, "addr", "flush", "dev", "eth0", "scope", "global")
+        ip("-n", space, "addr", "add", f"{address}/{32 if self.kubernetes.is_ipv6 else 24}", "dev", "eth0")
+        if self.kubernetes.is_ipv6:  # IPv4 then leads only to the API server
+            address = f"{IPV6_PREFIX}{number}"
+            self.host = f"[{address}]"
+            ip("-n", space, "addr", "add", f"{address}/64", "dev", "eth0", "nodad")
         ip("-n", space, "route", "add", API_HOST, "dev", "eth0")
         if service:
             assert self.kubernetes.get(f"services/{service}")["spec"]["publishNotReadyAddresses"]
-            threading.Timer(NAME_DELAY_S, self.kubernetes.publish, (f"{self.name}.{service}.{NAMESPACE}.svc.cluster.local", self.host)).start()
+            threading.Timer(NAME_DELAY_S, self.kubernetes.publish, (f"{self.name}.{service}.{NAMESPACE}.svc.cluster.local", address)).start()
 
     def files(self, volume: str, files: dict[str, bytes]) -> Path:
         folder = self.kubernetes.folder / "pods" / self.name / volume
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir(parents=True)
-        os.chown(folder, USER, USER)
+        os.chown(folder, self.user, self.user)
         for name, content in files.items():
             (folder / name).write_bytes(content)
-            os.chown(folder / name, 0, USER)
+            os.chown(folder / name, 0, self.user)
             (folder / name).chmod(0o440)
         return folder
 
@@ -178,7 +187,7 @@ class Pod(Process):
         self.variables += [f"KUBERNETES_SERVICE_HOST={API_HOST}", f"KUBERNETES_SERVICE_PORT={kubernetes.api.address.rpartition(':')[2]}"]
         lines = [["hostname", self.name], ["mount", "--bind", "-o", "ro", image, image], ["mount", "-t", "proc", "proc", image / "proc"]]
         lines += [["mount", "--bind", source, f"{image}{path}"] for path, source in {**mounts, "/dev": "/dev", "/etc/hosts": kubernetes.hosts}.items()]
-        lines += [["exec", "env", "-i", *self.variables, shutil.which("chroot"), f"--userspec={USER}:{USER}", image, "/usr/bin/quorate", *self.container["args"]]]
+        lines += [["exec", "env", "-i", *self.variables, shutil.which("chroot"), f"--userspec={self.user}:{self.user}", image, "/usr/bin/quorate", *self.container["args"]]]
         return " && ".join(shlex.join(map(str, line)) for line in lines)
 
     def run(self) -> None:
@@ -200,7 +209,7 @@ class Pod(Process):
 
     def quorate(self, *words: object) -> str:
         """`kubectl exec POD -- quorate WORDS`."""
-        enter = [shutil.which("nsenter"), "--all", "--root", "--wd", f"--setuid={USER}", f"--setgid={USER}", f"--target={self.first_process()}"]
+        enter = [shutil.which("nsenter"), "--all", "--root", "--wd", f"--setuid={self.user}", f"--setgid={self.user}", f"--target={self.first_process()}"]
         return run("env", "-i", *self.variables, *enter, "/usr/bin/quorate", *words)
 
     def json(self, *words: object) -> Any:

@@ -1,5 +1,6 @@
 """Helm installs the chart into a real kube-apiserver, and `kubelet.py` runs its pods."""
 
+import base64
 import contextlib
 import itertools
 import json
@@ -8,7 +9,8 @@ import threading
 import time
 
 import pytest
-from rig import Client, Network, Process, RefusedError, until
+import yaml
+from rig import ROOT, Client, Network, Process, RefusedError, run, until
 from rig.namespaces import own_namespaces
 
 from .kubelet import CHART, NAME_DELAY_S, NAMESPACE, POD_COUNT_MAX, Kubernetes, helm
@@ -18,7 +20,9 @@ FOUNDERS = ["quorate-0", "quorate-1", "quorate-2"]
 EVERYTHING = [
     "workflowNodes.replicas=3", "proxies.replicas=1", "monitoring.prometheusOperator=true", "monitoring.dashboard=true", "monitoring.labels.team=a",
     "backup.s3.url=s3://bucket/backups", "backup.s3.endpoint=http://127.0.0.1:9", "backup.s3.secret=s3", "nodes.nodeSelector.disk=ssd",
-    "tls.peerSecret=mine", "zones.whenUnsatisfiable=DoNotSchedule",
+    "tls.peerSecret=mine", "zones.whenUnsatisfiable=DoNotSchedule", "labels.team=a", "nodes.podLabels.tier=data", "service.type=NodePort",
+    "service.annotations.owner=ann", f"image.digest=sha256:{'a' * 64}", "networkPolicy.enabled=true", "networkPolicy.clientsFrom[0].podSelector.matchLabels.app=shop",
+    "nodes.affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].topologyKey=rack", "tls.users={shop}", "tls.hosts={db.example.org,192.0.2.7}",
 ]
 
 
@@ -44,8 +48,8 @@ def holders(pod):
     return {row["name"]: set(row["nodes"]) for row in pod.json("keyspace", "list")["keyspaces"]}
 
 
-def client_of(kubernetes, pod):
-    files = kubernetes.folder / "pods" / pod.name / "client"
+def client_of(kubernetes, pod, volume="client"):
+    files = kubernetes.folder / "pods" / pod.name / volume
     client = Client("", f"{pod.host}:2379")
     client.context = ssl.create_default_context(cafile=files / "ca.crt")
     client.context.check_hostname = False  # the certificate has names, and only pods can look them up
@@ -100,6 +104,75 @@ def test_the_api_server_accepts_all_that_the_chart_can_make(kubernetes):
     assert "QuorateNoLeader" in json.dumps(kubernetes.send(rules))
     assert json.loads(kubernetes.get("configmaps/my-quorate-dashboard")["data"]["quorate.json"])["panels"]
     assert len(kubernetes.wanted()) == 7
+    pod, service = kubernetes.wanted()["my-quorate-0"]["spec"]["template"], kubernetes.get("services/my-quorate")
+    assert pod["spec"]["containers"][0]["image"] == f"quorate@sha256:{'a' * 64}"
+    assert {"team", "tier"} <= set(pod["metadata"]["labels"]) and pod["spec"]["affinity"]["podAntiAffinity"]
+    assert (service["spec"]["type"], service["metadata"]["annotations"]["owner"], service["metadata"]["labels"]["team"]) == ("NodePort", "ann", "a")
+    assert len(kubernetes.send(f"GET /apis/networking.k8s.io/v1/namespaces/{NAMESPACE}/networkpolicies/my-quorate")["spec"]["ingress"]) == 3
+
+
+def test_it_can_be_off_and_leave_its_certificates_to_cert_manager(folder):
+    assert helm(folder, "template", CHART, *(f"--set={value}" for value in [*EVERYTHING, "enabled=false"])) == ""
+    objects = list(yaml.safe_load_all(helm(folder, "template", "quorate", CHART, "--set=tls.certManager=true,tls.users={shop},proxies.replicas=1")))
+    names = {kind: {it["metadata"]["name"] for it in objects if it["kind"] == kind} for kind in ("Secret", "Issuer")}
+    certificates = {it["spec"]["secretName"]: it["spec"] for it in objects if it["kind"] == "Certificate"}
+    volumes = [volume for it in objects if it["kind"] in ("StatefulSet", "Deployment") for volume in it["spec"]["template"]["spec"]["volumes"]]
+    assert {volume["secret"]["secretName"] for volume in volumes if "secret" in volume} - set(certificates) == names["Secret"] == {"quorate-config"}
+    assert {it["issuerRef"]["name"] for it in certificates.values()} == names["Issuer"]
+    assert certificates["quorate-client-shop"]["commonName"] == "shop"
+
+
+def client_with(kubernetes, pod, secret):
+    files = pod.files("application", {name: base64.b64decode(text) for name, text in kubernetes.get(f"secrets/{secret}")["data"].items()})
+    return client_of(kubernetes, pod, files.name)
+
+
+def test_one_pod_grows_to_three_with_only_ipv6_and_an_assigned_user(kubernetes):
+    kubernetes.user, kubernetes.is_ipv6 = 1_000_680_000, True
+    first = install(kubernetes, "nodes.replicas=1", "assignedUser=true")
+    assert first.user == kubernetes.user
+    first.quorate("put", "kept", "yes")
+
+    kubernetes.publish(f"quorate.{NAMESPACE}.svc.cluster.local", first.host.strip("[]"))
+    [hook] = yaml.safe_load_all(kubernetes.helm("get", "hooks", "quorate"))
+    kubernetes.send(f"POST /api/v1/namespaces/{NAMESPACE}/pods?dryRun=All", hook)
+    first.quorate(*hook["spec"]["containers"][0]["args"])
+
+    first = install(kubernetes, "nodes.replicas=3")
+    until("all have the keys", lambda: holders(first)["default"] == {1, 2, 3} and len(members(first)) == 3)
+    with pytest.raises(RefusedError, match="no majority"):
+        install(kubernetes, "nodes.replicas=1")
+    until("all vote", lambda: sorted(client_of(kubernetes, first).do("GET /v1/chains").json()["system"]) == [1, 2, 3])
+    kubernetes.lose_volume("quorate-0")
+    last = kubernetes.pods["quorate-2"]
+    until("the others serve", lambda: last.quorate("get", "kept", "--print-value-only") == "yes", despite=(RefusedError,))
+
+    kubernetes.publish(f"quorate.{NAMESPACE}.svc.cluster.local", last.host.strip("[]"))
+    install(kubernetes, "proxies.replicas=1")
+
+
+def test_an_installation_of_the_last_release_keeps_its_certificates_and_gets_one_for_an_application(kubernetes):
+    run("git", "archive", "--output", kubernetes.folder / "old.tar", "dbda395", "packaging", cwd=ROOT)
+    run("tar", "-xf", "old.tar", cwd=kubernetes.folder)
+    kubernetes.helm("install", "quorate", kubernetes.folder / "packaging/helm/quorate")
+    kubernetes.reconcile()
+    earlier = client_of(kubernetes, kubernetes.pods["quorate-0"])
+    first = install(kubernetes, "tls.users={shop}")
+    first.quorate("user", "add", "root", "--no-password")
+    first.quorate("user", "add", "shop", "--no-password")
+    first.quorate("role", "add", "root")
+    first.quorate("user", "grant-role", "root", "root")
+    first.quorate("auth", "enable")
+    earlier.address = f"{first.host}:2379"
+    assert earlier.do("GET /v1/whoami").json()["user"] == "root"
+    assert client_with(kubernetes, first, "quorate-client-shop").do("GET /v1/whoami").json()["user"] == "shop"
+
+    before = {name: kubernetes.get(f"secrets/quorate-{name}")["data"] for name in ("server", "client-shop", "peer")}
+    install(kubernetes, "tls.users={shop,billing}")
+    assert before == {name: kubernetes.get(f"secrets/quorate-{name}")["data"] for name in before}
+    assert client_with(kubernetes, first, "quorate-client-billing").request("GET /livez").status == 200
+    with pytest.raises(RefusedError, match="cannot change"):
+        install(kubernetes, "tls.certManager=true")
 
 
 def test_one_command_line_founds_grows_shrinks_returns_and_upgrades(kubernetes):

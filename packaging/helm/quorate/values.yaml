@@ -1,10 +1,17 @@
 # docs/operate/kubernetes.md explains the chart.
 
+# With false, the chart makes nothing. A chart that depends on this one can use it as its `condition`.
+enabled: true
+# Added to all objects and pods.
+labels: {}
+
 image:
   # Build it from packaging/container/Containerfile, and push it where your machines can pull it.
   repository: quorate
   # By default the chart's appVersion.
   tag: ""
+  # Like sha256:0123…; it replaces the tag.
+  digest: ""
   pullPolicy: IfNotPresent
   # Like [{ name: my-registry }].
   pullSecrets: []
@@ -21,8 +28,25 @@ volumes: []
 volumeMounts: []
 clusterDomain: cluster.local
 
+# Whether a policy gives pods their user and group. If not, they run as 65532. On OpenShift this counts as true.
+assignedUser: false
+# Merged into the `securityContext` of all pods.
+podSecurityContext: {}
+
+# The Services for clients. Put their outside names into `tls.hosts`.
+service:
+  type: ClusterIP
+  annotations: {}
+
+# With it, only nodes reach the port for nodes.
+networkPolicy:
+  enabled: false
+  # What else may reach the ports for clients and for metrics, like [{ podSelector: { matchLabels: { app: shop } } }]. Empty is anybody.
+  clientsFrom: []
+  metricsFrom: []
+
 nodes:
-  # At least 3.
+  # At least 3; or 1, which survives no loss, and can grow later.
   replicas: 3
   storage:
     size: 10Gi
@@ -32,6 +56,8 @@ nodes:
     requests: { cpu: 500m, memory: 1Gi }
   nodeSelector: {}
   tolerations: []
+  affinity: {}
+  podLabels: {}
   podAnnotations: {}
   priorityClassName: ""
   # How long a pod that is scaled away may take to hand over its keyspaces. Any other pod stops within seconds.
@@ -51,6 +77,12 @@ zones:
 tls:
   # Whether clients need a certificate. Without that, anybody who reaches the Service may do anything until you add users.
   clientCertificates: true
+  # Each of these users gets a certificate, in the Secret NAME-client-USER.
+  users: []
+  # Further names and IP addresses at which clients reach the nodes.
+  hosts: []
+  # Lets cert-manager make and renew the certificates. Its Issuer NAME-clients also signs yours.
+  certManager: false
   # Secrets with tls.crt, tls.key and ca.crt. The chart makes those that are not named, for ten years.
   peerSecret: ""
   serverSecret: ""
@@ -84,8 +116,15 @@ monitoring:
 proxies:
   replicas: 0
   serviceType: ClusterIP
+  serviceAnnotations: {}
   # Each `targetPort` is one on which a service of Quorate listens.
   ports:
     - { name: http, port: 80, targetPort: 8080 }
   resources:
     requests: { cpu: 250m, memory: 128Mi }
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  podLabels: {}
+  podAnnotations: {}
+  priorityClassName: ""

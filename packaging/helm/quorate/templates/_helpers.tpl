@@ -7,6 +7,11 @@
 {{- $name -}}
 {{- end -}}
 
+{{/* Not empty unless the chart is off. `--reuse-values` lacks all values that are newer than the installation, so each may be missing. */}}
+{{- define "quorate.enabled" -}}
+{{ if ne (toString .Values.enabled) "false" }}true{{ end }}
+{{- end -}}
+
 {{- define "quorate.domain" -}}
 {{ include "quorate.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}
@@ -19,6 +24,11 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- define "quorate.labels" -}}
 {{ include "quorate.selector" . }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+{{- with omit (.Values.labels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" }}
+{{ toYaml . }}
+{{- end }}
 {{- end -}}
 
 {{/* The metadata of an object, from the root and the end of its name. */}}
@@ -45,21 +55,21 @@ workflows: {{ mergeOverwrite (deepCopy .Values.nodes) .Values.workflowNodes (dic
 {{- end -}}
 
 {{- define "quorate.podSecurity" -}}
+{{- $context := dict "runAsNonRoot" true "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") -}}
+{{- if not (or .Values.assignedUser (.Capabilities.APIVersions.Has "security.openshift.io/v1")) -}}
+{{- $context = merge $context (dict "runAsUser" 65532 "runAsGroup" 65532 "fsGroup" 65532) -}}
+{{- end -}}
 enableServiceLinks: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 65532
-  runAsGroup: 65532
-  fsGroup: 65532
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: { type: RuntimeDefault }
+securityContext: {{ mergeOverwrite $context (.Values.podSecurityContext | default dict) | toJson }}
 {{- with .Values.image.pullSecrets }}
 imagePullSecrets: {{ toJson . }}
 {{- end }}
 {{- end -}}
 
 {{- define "quorate.container" -}}
-image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+{{- $image := .Values.image -}}
+{{- $version := ternary (printf ":%s" ($image.tag | default .Chart.AppVersion)) (printf "@%s" $image.digest) (empty $image.digest) -}}
+image: {{ print $image.repository $version | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext:
   allowPrivilegeEscalation: false
@@ -74,8 +84,13 @@ securityContext:
 - { name: ETCDCTL_KEY, value: /etc/quorate/client/tls.key }
 {{- end -}}
 
-{{/* Spreads the pods of a component over zones and machines, from the root and the component. */}}
-{{- define "quorate.spread" -}}
+{{/* The address of the Service for clients. */}}
+{{- define "quorate.endpoint" -}}
+https://{{ include "quorate.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:2379
+{{- end -}}
+
+{{/* Where the pods of a component run, from the root, the component and its values. They spread over zones and machines. */}}
+{{- define "quorate.placement" -}}
 {{- $root := index . 0 -}}
 {{- $selector := merge (include "quorate.selector" $root | fromYaml) (dict "app.kubernetes.io/component" (index . 1)) -}}
 topologySpreadConstraints:
@@ -85,6 +100,11 @@ topologySpreadConstraints:
     whenUnsatisfiable: {{ $root.Values.zones.whenUnsatisfiable }}
     labelSelector: { matchLabels: {{ toJson $selector }} }
   {{- end }}
+{{- range $key, $value := pick (index . 2) "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
+{{- with $value }}
+{{ $key }}: {{ toJson . }}
+{{- end }}
+{{- end }}
 {{- end -}}
 
 {{/* The file of the nodes of a component, without its gossip key. */}}
@@ -93,9 +113,9 @@ topologySpreadConstraints:
 {{- $values := $root.Values -}}
 cluster = {{ $values.cluster | default (include "quorate.name" $root) | toJson }}
 data = "/var/lib/quorate/data"
-listen_client = "0.0.0.0:2379"
-listen_peer = "0.0.0.0:2380"
-listen_metrics = ["http://0.0.0.0:2381"]
+listen_client = "[::]:2379"
+listen_peer = "[::]:2380"
+listen_metrics = ["http://[::]:2381"]
 {{- if $values.workflowNodes.replicas }}
 roles = [{{ ternary "store" "workflow" (eq (index . 1) "store") | quote }}]
 {{- end }}

@@ -1,3 +1,4 @@
+{{- if include "quorate.enabled" . }}
 {{- $name := include "quorate.name" . }}
 {{- $earlier := (lookup "v1" "Secret" .Release.Namespace (printf "%s-config" $name)).data | default dict }}
 {{- $key := .Values.tls.gossipKey | default (get $earlier "gossip-key" | b64dec) | default (randBytes 32 | sha256sum) }}
@@ -18,3 +19,4 @@ metadata:
   {{- include "quorate.metadata" (list . "-founders") | nindent 2 }}
   annotations:
     helm.sh/resource-policy: keep
+{{- end }}

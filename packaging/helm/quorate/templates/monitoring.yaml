@@ -1,11 +1,13 @@
-{{- if .Values.monitoring.prometheusOperator }}
+{{- if and (include "quorate.enabled" .) .Values.monitoring.prometheusOperator }}
 {{- $job := printf "%s/%s" .Release.Namespace (include "quorate.name" .) }}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   {{- include "quorate.metadata" (list . "") | nindent 2 }}
     {{- range $label, $value := .Values.monitoring.labels }}
+    {{- if not (hasKey ($.Values.labels | default dict) $label) }}
     {{ $label }}: {{ quote $value }}
+    {{- end }}
     {{- end }}
 spec:
   selector: { matchLabels: {{ include "quorate.selector" . | fromYaml | toJson }} }
@@ -21,13 +23,15 @@ kind: PrometheusRule
 metadata:
   {{- include "quorate.metadata" (list . "") | nindent 2 }}
     {{- range $label, $value := .Values.monitoring.labels }}
+    {{- if not (hasKey ($.Values.labels | default dict) $label) }}
     {{ $label }}: {{ quote $value }}
+    {{- end }}
     {{- end }}
 spec:
   groups:
     {{- concat (.Files.Get "files/rules.yml" | fromYaml).groups (.Files.Get "files/proxy-rules.yml" | fromYaml).groups | toYaml | nindent 4 }}
 {{- end }}
-{{- if .Values.monitoring.dashboard }}
+{{- if and (include "quorate.enabled" .) .Values.monitoring.dashboard }}
 ---
 apiVersion: v1
 kind: ConfigMap

@@ -1,7 +1,15 @@
+{{- if include "quorate.enabled" . }}
 {{- $name := include "quorate.name" . }}
 {{- $workflows := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-workflows" $name) }}
 {{- if and $workflows (not .Values.workflowNodes.replicas) }}
 {{- fail (printf "the pods of %s hold the workflows, and would end without handing them over: keep `workflowNodes.replicas` at 3 or more" $workflows.metadata.name) }}
+{{- end }}
+{{- $isAlone := eq (int .Values.nodes.replicas) 1 }}
+{{- if and $isAlone (gt (int (dig "spec" "replicas" 0 (lookup "apps/v1" "StatefulSet" .Release.Namespace $name))) 1) }}
+{{- fail "one pod has no majority of the present ones: keep `nodes.replicas` at 3 or more, or restore a backup into a new installation" }}
+{{- end }}
+{{- if and $isAlone .Values.workflowNodes.replicas }}
+{{- fail "`workflowNodes` needs `nodes.replicas` of 3 or more" }}
 {{- end }}
 # Gives each pod its name, also before it is ready and while it hands over its keyspaces.
 apiVersion: v1
@@ -24,7 +32,9 @@ apiVersion: v1
 kind: Service
 metadata:
   {{- include "quorate.metadata" (list $ $set.suffix) | nindent 2 }}
+  annotations: {{ toJson ($.Values.service).annotations }}
 spec:
+  type: {{ ($.Values.service).type | default "ClusterIP" }}
   selector: {{ toJson $selector }}
   ports:
     - { name: clients, port: 2379 }
@@ -51,18 +61,13 @@ spec:
   selector: { matchLabels: {{ toJson $selector }} }
   template:
     metadata:
-      labels: {{ merge (dict "app.kubernetes.io/part-of" "nodes") $selector | toJson }}
+      labels: {{ merge (dict "app.kubernetes.io/part-of" "nodes") $selector ($set.podLabels | default dict) ($.Values.labels | default dict) | toJson }}
       annotations: {{ merge (dict "checksum/config" (include "quorate.config" (list $ $component) | sha256sum)) $set.podAnnotations | toJson }}
     spec:
       serviceAccountName: {{ $name }}
       terminationGracePeriodSeconds: {{ int $set.terminationGracePeriodSeconds }}
       {{- include "quorate.podSecurity" $ | nindent 6 }}
-      {{- include "quorate.spread" (list $ $component) | nindent 6 }}
-      {{- range $key := list "nodeSelector" "tolerations" "priorityClassName" }}
-      {{- with get $set $key }}
-      {{ $key }}: {{ toJson . }}
-      {{- end }}
-      {{- end }}
+      {{- include "quorate.placement" (list $ $component $set) | nindent 6 }}
       containers:
         - name: quorate
           {{- include "quorate.container" $ | nindent 10 }}
@@ -71,6 +76,9 @@ spec:
             - --config=/etc/quorate/config/{{ $component }}.toml
             - --stateful-set={{ $name }}
             - --domain={{ include "quorate.domain" $ }}
+            {{- if $isAlone }}
+            - --begin-alone
+            {{- end }}
             {{- with $.Values.restoreFrom }}
             - {{ printf "--restore-from=%s" . | quote }}
             {{- end }}
@@ -136,4 +144,5 @@ spec:
         {{- with $set.storage.className }}
         storageClassName: {{ quote . }}
         {{- end }}
+{{- end }}
 {{- end }}

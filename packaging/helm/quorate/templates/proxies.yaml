@@ -1,9 +1,10 @@
-{{- if .Values.proxies.replicas }}
+{{- if and (include "quorate.enabled" .) .Values.proxies.replicas }}
 {{- $selector := merge (include "quorate.selector" . | fromYaml) (dict "app.kubernetes.io/component" "proxy") }}
 apiVersion: v1
 kind: Service
 metadata:
   {{- include "quorate.metadata" (list . "-proxy") | nindent 2 }}
+  annotations: {{ toJson .Values.proxies.serviceAnnotations }}
 spec:
   type: {{ .Values.proxies.serviceType }}
   selector: {{ toJson $selector }}
@@ -26,20 +27,21 @@ spec:
   selector: { matchLabels: {{ toJson $selector }} }
   template:
     metadata:
-      labels: {{ toJson $selector }}
+      labels: {{ merge (dict) $selector (.Values.proxies.podLabels | default dict) (.Values.labels | default dict) | toJson }}
+      annotations: {{ toJson .Values.proxies.podAnnotations }}
     spec:
       automountServiceAccountToken: false
       # Longer than the 30 s for which a proxy lets open connections go on.
       terminationGracePeriodSeconds: 40
       {{- include "quorate.podSecurity" . | nindent 6 }}
-      {{- include "quorate.spread" (list . "proxy") | nindent 6 }}
+      {{- include "quorate.placement" (list . "proxy" .Values.proxies) | nindent 6 }}
       containers:
         - name: proxy
           {{- include "quorate.container" . | nindent 10 }}
           args:
             - proxy
-            - --endpoints=https://{{ include "quorate.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:2379
-            - --admin=0.0.0.0:2381
+            - --endpoints={{ include "quorate.endpoint" . }}
+            - --admin=:2381
             - --state=/var/lib/quorate/proxy
           env:
             {{- include "quorate.clientVariables" . | nindent 12 }}

@@ -1,3 +1,4 @@
+{{- if include "quorate.enabled" . }}
 {{- $name := include "quorate.name" . }}
 apiVersion: v1
 kind: ServiceAccount
@@ -40,4 +41,5 @@ metadata:
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $global }} }
 subjects:
   - { kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace | quote }} }
+{{- end }}
 {{- end }}
