@@ -175,9 +175,14 @@ async fn a_spare_node_reports_its_status() {
     cluster.nodes[0].put("a", "1").await.expect("a put");
     let spare = added(&cluster, "spare");
     until("it runs", || spare.page("/version"));
-    let status = async || spare.maintenance().status(pb::StatusRequest {}).await.expect("a status").into_inner();
-    crate::support::soon(async { while !status().await.errors.is_empty() {} }).await; // it may not have heard of the others yet
-    let status = status().await;
+    let status = async || spare.maintenance().status(pb::StatusRequest {}).await.map(tonic::Response::into_inner);
+    // Until it has heard of the others, it knows no revision to tell.
+    let is_early = |refusal: tonic::Status| {
+        assert_eq!(refusal.message(), "etcdserver: no leader");
+        true
+    };
+    crate::support::soon(async { while status().await.map_or_else(is_early, |it| !it.errors.is_empty()) {} }).await;
+    let status = status().await.expect("a status");
     assert!(status.is_learner && status.leader == 1 && status.db_size > 0, "{status:?}");
     assert!(!cluster.nodes[0].maintenance().status(pb::StatusRequest {}).await.expect("a status").get_ref().is_learner);
 }
