@@ -52,7 +52,7 @@ const TODAY: Code = Code { level: LEVEL_MAX, mesh: |it| it, swami: |it| it, syst
 struct Seen {
     longest_wait: Duration,
     pause_max: Duration,
-    /// How many changes the chain had when everything was healed, and whether a healthy node was ever out of it.
+    /// How many changes the chain or the log's lead had when everything was healed, and whether a healthy node was ever out of it.
     change_count: u64,
     lost_healthy: bool,
 }
@@ -103,7 +103,14 @@ fn run(kind: Kind, node_count: u32, healthy: &[u32], mut plan: Plan, code: Code,
                 |(key, item): (u32, Option<u32>)| item.map_or(LogRequest::Read(key), |it| LogRequest::Append(key, it));
             let people = healthy.iter().map(|node| (*node, wishes(*node).map(wish).collect())).collect();
             let shape = paxos_log::Shape { level: code.level, ..paxos_log::Shape::production(node_count, people) };
+            let (changes, first) = (Arc::clone(&changes), Pid::consensus(healthy[0], 0));
             let cast = paxos_log::hosted(paxos_log::cast(&shape.altered(code.log)), links);
+            let cast = cast.always("it is noted", move |view| {
+                if let Some(member) = view.process(first).and_then(|role| role.node()) {
+                    changes.store(member.status().promised.counter, Ordering::Relaxed);
+                }
+                true
+            });
             // Each check goes through the whole log.
             let bounds = Bounds { settles_for: Duration::from_secs(8), check_every: 16_384, ..bounds() };
             simulate::run(&cast, &plan, &bounds, seed, false)
@@ -172,6 +179,30 @@ fn the_healthy_nodes_of_a_chain_stay_members_and_pause_for_half_a_second_at_most
 #[test]
 fn the_healthy_nodes_of_a_log_by_consensus_pause_for_half_a_second_at_most() {
     assert_claim(Kind::Consensus, 100);
+}
+
+/// Each node in turn applies one large request, for up to 3 s. Returns whether that changes the members or the leader.
+fn is_upset_by_work(kind: Kind, code: Code, seed: u64) -> bool {
+    let (mut draw, mut at) = (Draw::seeded(seed, 0), Duration::from_secs(3));
+    let lasts = draw.between(&(Duration::from_millis(100)..Duration::from_secs(3)));
+    let work = |turn| {
+        at += draw.between(&(Duration::ZERO..lasts));
+        (at, Fault::Work { node: (seed as usize + turn) % 3, lasts })
+    };
+    let faults = (0..3).map(work).collect();
+    let change_count = |faults| {
+        run(kind, 3, &[1, 2, 3], Plan { heals_at: HEALS_AT + lasts, faults, ..Plan::calm(3) }, code, seed).change_count
+    };
+    change_count(faults) != change_count(Vec::new())
+}
+
+#[test]
+fn a_long_batch_costs_no_member_and_no_lead() {
+    let hiding = Code { mesh: |it| it.breaking(mesh::Mutant::HidesWork), ..TODAY };
+    for kind in [Kind::Chain, Kind::Consensus] {
+        assert_eq!(seeds(first(60)).first_failing(&|seed| is_upset_by_work(kind, TODAY, seed)), None, "{kind:?}");
+        assert!((0..20).any(|seed| is_upset_by_work(kind, hiding, seed)), "{kind:?}");
+    }
 }
 
 const LOSES_LARGE: Ailment = Ailment::AllLinks(Flaw::LosesLarge);

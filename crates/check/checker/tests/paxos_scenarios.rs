@@ -91,6 +91,14 @@ fn commands_that_come_while_the_window_is_full_travel_together() {
 }
 
 #[test]
+fn a_window_of_many_batches_is_bounded_by_its_weight() {
+    play_log("window_weight", |mut shape| {
+        shape.options.window_weight_max = 1;
+        shape
+    });
+}
+
+#[test]
 fn a_member_that_lags_behind_the_start_of_the_log_gets_a_copy() {
     play_log("copy", |shape| shape.keeping(0));
 }

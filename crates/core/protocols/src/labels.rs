@@ -64,6 +64,7 @@ impl<C, Q, A> Labelled for operation::LocalMessage<C, Q, A> {
             Self::KeepForAbsent(_) => Label::new("KeepForAbsent"),
             Self::Condition(_) => Label::new("Condition"),
             Self::Rerouted => Label::new("Rerouted"),
+            Self::Excuse(_) => Label::new("Excuse"),
             Self::Synced { .. } => Label::new("Synced").heartbeat(),
             Self::StepAside => Label::new("StepAside"),
             Self::Observed { .. } => Label::new("Observed"),

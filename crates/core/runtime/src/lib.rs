@@ -10,7 +10,7 @@
 //! net background        # messages between nodes, over TCP and around broken links; threads of low priority
 //! interference          # where `quorate dev` stands between a node and its network and disk
 //! recorder              # the steps of this node, for a live trace
-//! syncs                 # how long the syncs of all logs take
+//! syncs work            # how long the syncs of all logs take; which loops are at work on a long batch
 //! clock flight buffer   # the chip clock and the wall clock; the most recent events; trimming after a burst
 //! ```
 
@@ -26,3 +26,4 @@ pub mod net;
 pub mod recorder;
 mod syncs;
 pub mod wal;
+mod work;

@@ -19,11 +19,6 @@ use core::time::Duration;
 
 use quorate_model::{Feature, NodeId, wire_enum, wire_struct};
 
-/// The highest lower bound for timeouts.
-pub(crate) const FAILOVER_MIN_MAX: Duration = Duration::from_secs(2);
-/// The silence that a member may keep in any case.
-pub(crate) const SILENCE_ALLOWED: Duration = Duration::from_millis(150);
-
 /// The most values from one source: four for each of the 1,024 keyspaces that a cluster may have.
 pub const VALUES_LEN_MAX: usize = 4_096;
 
@@ -181,20 +176,10 @@ impl Settings {
         self.get(&Key::of_cluster(setting), &Values::new())?.0.time()
     }
 
-    /// The lower bound for leases and timeouts; `None` if the cluster has none, and the node's own file decides. A node is silent while it
-    /// applies a request, so raised limits of requests raise this too.
+    /// The lower bound for leases and timeouts; `None` if the cluster has none, and the node's own file decides.
     #[must_use]
     pub fn failover_min(&self) -> Option<Duration> {
-        const MICROS_PER_OP: u64 = 100;
-        const BYTES_PER_MICRO: u64 = 16;
-        let limits = [Setting::TxnOps, Setting::RequestBytes].into_iter();
-        let micros = limits.map(|setting| match self.get(&Key::of_cluster(setting), &Values::new()) {
-            Some((Value::Count(count), _)) => u64::from(count) * MICROS_PER_OP,
-            Some((Value::Bytes(bytes), _)) => bytes / BYTES_PER_MICRO,
-            _ => 0,
-        });
-        let longest_request = Duration::from_micros(micros.sum()).min(FAILOVER_MIN_MAX);
-        self.time(Setting::FailoverMin).max(Some(longest_request).filter(|time| *time > SILENCE_ALLOWED))
+        self.time(Setting::FailoverMin)
     }
 
     /// The value that more files have than any other. Among equals, the adopted one wins.

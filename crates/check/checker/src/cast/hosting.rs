@@ -13,6 +13,8 @@ pub enum News {
     Condition(Condition),
     /// See [`LocalMessage::Rerouted`].
     Rerouted,
+    /// See [`LocalMessage::Excuse`].
+    Excuse(std::time::Duration),
     /// See [`LocalMessage::NoSpace`].
     NoSpace,
     /// See [`LocalMessage::SpaceAgain`].
@@ -24,6 +26,7 @@ impl<C, Q, A> From<News> for LocalMessage<C, Q, A> {
         match news {
             News::Condition(condition) => Self::Condition(Box::new(condition)),
             News::Rerouted => Self::Rerouted,
+            News::Excuse(time) => Self::Excuse(time),
             News::NoSpace => Self::NoSpace,
             News::SpaceAgain => Self::SpaceAgain,
         }

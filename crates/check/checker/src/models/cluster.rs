@@ -168,7 +168,7 @@ pub fn lasting_cast(shape: &Shape) -> Cast<Part> {
 pub fn hosted(cast: Cast<Part>, links: Linking) -> Cast<Part> {
     let tells = |pid: Pid, news: News| match (pid.service, &news) {
         (Service::Chain, _) => Some(Message::Local(news.into())),
-        (Service::Consensus, News::Condition(_) | News::Rerouted) => {
+        (Service::Consensus, News::Condition(_) | News::Rerouted | News::Excuse(_)) => {
             Some(Message::System(LocalMessage::from(news).into()))
         }
         _ => None,

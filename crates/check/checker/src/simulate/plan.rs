@@ -34,6 +34,13 @@ pub enum Fault {
         /// For how long.
         lasts: Duration,
     },
+    /// The node's processes pause as in one long batch, while its mesh goes on. It needs a [hosted](crate::Cast::hosted) cast.
+    Work {
+        /// The node.
+        node: usize,
+        /// For how long.
+        lasts: Duration,
+    },
     /// Nothing gets through between some nodes and the others.
     Partition {
         /// Which nodes are on one side.

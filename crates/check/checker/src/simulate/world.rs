@@ -313,8 +313,8 @@ impl<'a> World<'a> {
             ScheduledEvent::Arrive { to: seat, .. }
             | ScheduledEvent::Ring { seat, .. }
             | ScheduledEvent::Synced { seat, .. } => Some(self.seats[*seat].node),
-            ScheduledEvent::MeshAlarm { node, .. } => Some(*node),
-            ScheduledEvent::Greeted(greeted) => Some(greeted.to),
+            ScheduledEvent::MeshAlarm { node, .. } if self.nodes[*node].host.works_for.is_none() => Some(*node),
+            ScheduledEvent::Greeted(greeted) if self.nodes[greeted.to].host.works_for.is_none() => Some(greeted.to),
             _ => None,
         };
         if let Some(node) = node.filter(|node| self.nodes[*node].paused.is_some()) {

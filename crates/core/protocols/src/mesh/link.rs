@@ -32,6 +32,9 @@ const REPEAT_AFTER: Duration = Duration::from_millis(200);
 /// For how long a slow answer counts for the delay of a peer: one to two such windows.
 const DELAY_WINDOW: Duration = Duration::from_secs(2);
 
+/// News that a loop is at work holds for this and a round trip. It comes in each round, and one may be late.
+const WORK_COUNTS_FOR: Duration = Duration::from_millis(100);
+
 /// A shorter round trip is not reported.
 const FAR_MIN: Duration = Duration::from_millis(5);
 
@@ -60,6 +63,8 @@ pub(super) struct Link {
     stall: Duration,
     sync: Duration,
     troubled: BTreeMap<NodeId, Quality>,
+    /// When the peer last said of each keyspace that its loop is at work.
+    working: BTreeMap<u32, Instant>,
     /// When each node that the peer vouches for last answered it, on our clock.
     vouched: BTreeMap<NodeId, Instant>,
     pub way: Way,
@@ -177,11 +182,24 @@ impl Link {
     }
 
     /// Notes what the peer says of itself. Returns the nodes that it has begun to doubt.
-    pub fn learn(&mut self, news: &Greeting) -> Vec<NodeId> {
+    pub fn learn(&mut self, news: &Greeting, now: Instant) -> Vec<NodeId> {
+        let counts_for = self.work_counts_for();
+        self.working.retain(|_, heard| now - *heard < counts_for);
+        self.working.extend(news.working.iter().map(|keyspace| (*keyspace, now)));
         let doubted = news.troubled.iter().filter(|(_, quality)| **quality == Quality::Doubted);
         let new = doubted.map(|(node, _)| *node).filter(|node| self.quality_to(*node) != Quality::Doubted).collect();
         (self.stall, self.sync, self.troubled) = (news.stall, news.sync, news.troubled.clone());
         new
+    }
+
+    /// The keyspaces whose loops are at work at the peer.
+    pub fn working(&self, now: Instant) -> impl Iterator<Item = u32> {
+        let fresh = self.working.iter().filter(move |(_, heard)| now - **heard < self.work_counts_for());
+        fresh.map(|(keyspace, _)| *keyspace)
+    }
+
+    fn work_counts_for(&self) -> Duration {
+        WORK_COUNTS_FOR + self.round_trip()
     }
 
     pub fn quality(&self, now: Instant) -> Quality {

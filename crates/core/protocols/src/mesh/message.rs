@@ -21,6 +21,8 @@ pub struct Greeting {
     pub(super) stall: Duration,
     /// How long its syncs take.
     pub(super) sync: Duration,
+    /// The keyspaces whose loops are at work on one long batch.
+    pub(super) working: Vec<u32>,
     /// Its links that are not good.
     pub(super) troubled: BTreeMap<NodeId, Quality>,
     /// In an answer: which of the greeter's troubled peers answer the speaker, and how long ago each last did.
@@ -61,6 +63,8 @@ pub struct Reach {
     pub detoured: Vec<NodeId>,
     /// The round trips to the nodes that are some milliseconds away or more.
     pub far: BTreeMap<NodeId, Duration>,
+    /// The nodes that are silent in a keyspace only because its loop is at work there, each with the keyspace's number.
+    pub working: Vec<(NodeId, u32)>,
 }
 
 pub(super) fn padding(bytes: usize) -> Bytes {
@@ -68,8 +72,8 @@ pub(super) fn padding(bytes: usize) -> Bytes {
     Bytes::from_static(&ZEROS[..bytes.min(PADDING_BYTES_MAX)])
 }
 
-wire_struct!(Greeting { sent, epoch, stall, sync, troubled, vouched, padding });
-wire_struct!(Reach { overdue, unreached, strained, detoured, far });
+wire_struct!(Greeting { sent, epoch, stall, sync, working, troubled, vouched, padding });
+wire_struct!(Reach { overdue, unreached, strained, detoured, far, working });
 
 wire_enum! { Quality, "quality of a link",
     0 => Good,

@@ -6,6 +6,7 @@
 //! | a greeting | notes the sender's troubles | sender: an answer as large, which vouches for the nodes that the sender has trouble with |
 //! | an answer is overdue | doubts the link, and takes a relay that vouches for the peer | some peers, at once: a large greeting |
 //! | a peer has begun to doubt a node | | that node, at once: a large greeting |
+//! | a loop of this node is at work on one long batch | | all peers, at once and in each round: a greeting that says so |
 //! | an answer is far too late, and neither node stood still | the link is lossy, and on probation | |
 //!
 //! One test covers a cut in either direction, lost large packets, heavy loss and a link that is too thin: in each, a greeting of the size of
@@ -18,8 +19,12 @@
 //! The mesh is no [`Process`](quorate_model::Process), since it lies below the messages of processes. But it is as pure, so the simulator
 //! runs the same code as a node.
 //!
-//! Rejected: small heartbeats, which pass where the work does not; timing the work itself, which cannot tell a broken link from a long
-//! queue; routes over several relays, since one is enough for a node that reaches any member of a healthy majority.
+//! A process sends nothing during a step, and applying one large request may outlast a lease. The mesh speaks for it meanwhile, so that
+//! nobody takes it for dead. That extends no lease.
+//!
+//! Rejected: timeouts that grow with the largest request allowed, which would slow every failover; small heartbeats, which pass where the
+//! work does not; timing the work itself, which cannot tell a broken link from a long queue; routes over several relays,
+//! since one is enough for a node that reaches any member of a healthy majority.
 //!
 //! Source: Alfatafta et al., "Toward a Generic Fault Tolerance Technique for Partial Network Partitioning", OSDI 2020; Dadgar, Phillips and
 //! Currey, "Lifeguard", DSN 2018 (a node's own slowness).
@@ -64,6 +69,8 @@ pub enum Mutant {
     ForgetsLateness,
     /// Blames the link for the time in which one of its nodes stood still.
     BlamesPauses,
+    /// Does not say that a loop is at work.
+    HidesWork,
 }
 
 /// The links of one node. Its host calls [`Mesh::poll`] after each other call, and at [`Mesh::due`].
@@ -78,6 +85,8 @@ pub struct Mesh {
     stalls: Peak,
     /// How long this node's syncs take.
     sync: Duration,
+    /// The keyspaces whose loops are at work on one long batch.
+    working: Vec<u32>,
     mutant: Option<Mutant>,
 }
 
@@ -92,6 +101,7 @@ impl Mesh {
             due: None,
             stalls: Peak::default(),
             sync: Duration::ZERO,
+            working: Vec::new(),
             mutant: None,
         }
     }
@@ -124,6 +134,18 @@ impl Mesh {
     /// Notes how long this node's syncs take now, which its peers learn with each greeting.
     pub fn note_sync(&mut self, sync: Duration) {
         self.sync = sync;
+    }
+
+    /// Notes which keyspaces have a loop that is at work on one long batch. The host says so before each poll.
+    pub fn note_work(&mut self, keyspaces: Vec<u32>) {
+        if self.breaks(Mutant::HidesWork) {
+            return;
+        }
+        let has_begun = self.working.is_empty();
+        self.working = keyspaces;
+        for link in self.links.values_mut().filter(|_| !self.working.is_empty()) {
+            if has_begun { link.urge(0) } else { link.note_use(0) }
+        }
     }
 
     /// The greetings for `node` have a new connection, so the open one is repeated at once.
@@ -160,7 +182,7 @@ impl Mesh {
     /// Handles the greeting of a peer, and returns the answer.
     pub fn on_greeting(&mut self, from: NodeId, greeting: &Greeting, now: Instant) -> Greeting {
         self.notice_stall(now);
-        self.learn(from, greeting);
+        self.learn(from, greeting, now);
         let age = |node: &NodeId| Some((*node, self.links.get(node)?.last_answer_age(now)?));
         let vouched = greeting.troubled.keys().filter_map(age).collect();
         Greeting { vouched, ..self.greeting(greeting.sent, greeting.padding.len(), now) }
@@ -177,13 +199,13 @@ impl Mesh {
         {
             link.note_lateness(sent, now);
         }
-        self.learn(from, answer);
+        self.learn(from, answer, now);
     }
 
     /// Notes a peer's troubles, and tests each link of ours that it has begun to doubt the other end of.
-    fn learn(&mut self, from: NodeId, news: &Greeting) {
+    fn learn(&mut self, from: NodeId, news: &Greeting, now: Instant) {
         let Some(link) = self.links.get_mut(&from) else { return };
-        for node in link.learn(news) {
+        for node in link.learn(news, now) {
             let suspect = if node == self.me { from } else { node };
             if let Some(link) = self.links.get_mut(&suspect) {
                 link.urge(PADDING_BYTES_MAX);
@@ -223,6 +245,7 @@ impl Mesh {
             epoch: self.epoch,
             stall: self.stall(),
             sync: self.sync,
+            working: self.working.clone(),
             troubled,
             vouched: BTreeMap::new(),
             padding,

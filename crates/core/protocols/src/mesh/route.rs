@@ -128,6 +128,7 @@ impl Mesh {
             if has_lasted(link.way.relayed_since, DETOURED_AFTER) {
                 outlook.reach.detoured.push(node);
             }
+            outlook.reach.working.extend(link.working(now).map(|keyspace| (node, keyspace)));
             if let Some(round_trip) = link.far {
                 outlook.reach.far.insert(node, round_trip);
             }

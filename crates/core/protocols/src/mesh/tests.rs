@@ -104,6 +104,18 @@ fn a_node_that_stood_still_is_silent_meanwhile_and_leaves_no_trace() {
 }
 
 #[test]
+fn idle_peers_hear_of_work_at_once_and_forget_it_when_the_node_dies() {
+    let mut scene = Scene::new(None, None);
+    for _ in 0..500 {
+        scene.meshes[2].note_work([7].into());
+        scene.run(1, None, |_, _, _| true);
+        assert_eq!([0, 1].map(|at| scene.outlook(at).reach.working), [[(NODES[2], 7)]; 2]);
+    }
+    scene.run(100, Some(2), |_, _, _| true);
+    assert_eq!(scene.outlook(0).reach.working, []);
+}
+
+#[test]
 fn a_flapping_link_changes_the_route_once() {
     let changes = |mutant| {
         let mut scene = Scene::new(mutant, Some(100));

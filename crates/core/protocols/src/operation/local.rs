@@ -7,7 +7,7 @@
 //! | client            | member            | Order, OrderMembers, Read, Peek                            |
 //! | member            | client            | Applied, ReadDone; Refused, Moved                          |
 //! | the host, outside | member            | Observe, Checkpoint, Sweep, NoSpace, SpaceAgain, Swamis    |
-//! | the host, outside | member            | Level, Tune, Condition, Rerouted                           |
+//! | the host, outside | member            | Level, Tune, Condition, Rerouted, Excuse                   |
 //! | member            | itself            | Synced                                                     |
 //! | the swami         | member            | StepAside                                                  |
 //! | member            | observer, outside | Observed, Leads                                            |
@@ -139,6 +139,9 @@ pub enum LocalMessage<C, Q, A> {
     Condition(Box<Condition>),
     /// Messages to some node take another route from now on, and those on the old one may be lost. The member repeats them at once.
     Rerouted,
+    /// This much of the time that the sync of the present records takes says nothing about the disk: the host was at work, or has much
+    /// to write.
+    Excuse(core::time::Duration),
     /// From a member to itself, behind its records: they are on disk now. This is how a process times its disk.
     Synced {
         /// When the member sent this.

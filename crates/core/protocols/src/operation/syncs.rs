@@ -37,6 +37,9 @@ pub(crate) struct SyncTimer {
     sent: Instant,
     /// Whether we have appended records that no `Synced` covers.
     has_untimed: bool,
+    /// The time that is not the disk's, in the sync that is being timed and in that of the untimed records.
+    excused: Duration,
+    next_excused: Duration,
 }
 
 impl SyncTimer {
@@ -45,12 +48,20 @@ impl SyncTimer {
         self.has_untimed = true;
     }
 
+    /// See [`LocalMessage::Excuse`](super::LocalMessage::Excuse).
+    pub fn excuse(&mut self, time: Duration) {
+        self.excused += time;
+        if self.has_untimed {
+            self.next_excused += time;
+        }
+    }
+
     /// Begins to time the untimed records, unless a sync is being timed. Returns the time to send in `Synced`, if it began.
     pub fn begin(&mut self, now: Instant) -> Option<Instant> {
         if self.waiting_since.is_some() || !mem::take(&mut self.has_untimed) {
             return None;
         }
-        (self.waiting_since, self.sent) = (Some(now), now);
+        (self.waiting_since, self.sent, self.excused) = (Some(now), now, mem::take(&mut self.next_excused));
         self.waiting_since
     }
 
@@ -63,12 +74,17 @@ impl SyncTimer {
 
     /// `Synced` came back with the time `since`. Returns how long the sync took, unless the message is a repeat or of an earlier epoch.
     pub fn end(&mut self, since: Instant, now: Instant) -> Option<Duration> {
-        self.waiting_since.take_if(|waiting| *waiting == since).map(|since| now - since)
+        self.waiting_since.take_if(|waiting| *waiting == since).map(|since| now - self.counted_from(since))
     }
 
-    /// When the sync began that is being timed.
+    /// From when the sync counts that is being timed.
     pub fn waiting_since(&self) -> Option<Instant> {
-        self.waiting_since
+        self.waiting_since.map(|since| self.counted_from(since))
+    }
+
+    /// From when a sync counts that began at `since`.
+    pub fn counted_from(&self, since: Instant) -> Instant {
+        since + self.excused
     }
 }
 
@@ -90,5 +106,10 @@ mod tests {
         assert_eq!(timer.end(at(1), at(4)), Some(second * 3));
         assert_eq!(timer.begin(at(4)), Some(at(4)), "the second record is still untimed");
         assert_eq!(timer.end(at(1), at(5)), None);
+        timer.excuse(second * 4);
+        assert_eq!((timer.waiting_since(), timer.end(at(4), at(9))), (Some(at(8)), Some(second)));
+        timer.note_record();
+        timer.begin(at(10));
+        assert_eq!(timer.end(at(10), at(11)), Some(second), "the excuse is used up");
     }
 }

@@ -1,14 +1,20 @@
 //! The adapter between a host and the code outside of the system of processes: it turns requests into messages, and messages into answers.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use quorate_model::label::Labelled;
 use quorate_model::{Instant, NodeId, Pid, Process, Wire};
 use quorate_protocols::operation::Condition;
 
 use super::driver::Driver;
+use crate::clock;
 use crate::net::Net;
 use crate::wal::Wal;
+
+/// A batch that appends more than this is given time to write it, at the rate below.
+const LARGE_BATCH_BYTES: usize = 4 << 20;
+const WRITTEN_BYTES_PER_MILLI: usize = 32 << 10;
 
 /// The code that embeds a host.
 pub trait HostAdapter<P: Process> {
@@ -85,6 +91,15 @@ where
     /// See [`Net::take_rerouted`].
     pub fn take_rerouted(&mut self) -> bool {
         self.links.take_rerouted()
+    }
+
+    /// At the end of a batch: by how much it delays the end of a sync, however good the disk is.
+    #[must_use]
+    pub fn excuse(&self) -> Duration {
+        let has_worked = self.links.pulse.as_ref().is_some_and(|pulse| pulse.is_working());
+        let worked = if has_worked { clock::now() - self.now } else { Duration::ZERO };
+        let bytes = Some(self.driver.batch_bytes).filter(|bytes| *bytes > LARGE_BATCH_BYTES).unwrap_or(0);
+        worked + Duration::from_millis((bytes / WRITTEN_BYTES_PER_MILLI) as u64)
     }
 
     /// The log, with its size and counters.

@@ -79,6 +79,8 @@ pub struct Driver<P: Process> {
     random: RandomSource,
     now: Instant,
     failed: Option<WalError>,
+    /// The size of the records that this batch has appended.
+    pub(super) batch_bytes: usize,
     pub(super) flight: FlightRecorder,
 }
 
@@ -155,6 +157,7 @@ where
             random: RandomSource::new(),
             now: Instant::default(),
             failed: None,
+            batch_bytes: 0,
             flight: FlightRecorder::default(),
         };
         Ok((driver, recovered))
@@ -169,7 +172,7 @@ where
 
     /// Begins a batch, whose events all happen at `now`.
     pub fn begin_batch(&mut self, now: Instant) {
-        self.now = self.now.max(now);
+        (self.now, self.batch_bytes) = (self.now.max(now), 0);
     }
 
     /// Delivers a message that has come from another host.
@@ -373,7 +376,12 @@ where
             self.alarms.change(index, change, self.now, &mut self.random);
         }
         while let Some(record) = slot.outbox.take_record() {
-            match self.wal.append_with(slot.stream, |out| record.encode(out)) {
+            let encode = |out: &mut Vec<u8>| {
+                let before = out.len();
+                record.encode(out);
+                self.batch_bytes += out.len() - before;
+            };
+            match self.wal.append_with(slot.stream, encode) {
                 Ok(sequence) => {
                     self.appended.push_back(index);
                     assert!(

@@ -63,7 +63,7 @@ const BULK_TIME_MAX: Duration = Duration::from_millis(5);
 /// How many messages and requests are handled between two checks of that time.
 const BULK_CHUNK_LEN: usize = 16;
 
-/// A batch that takes longer is logged, because the cluster may remove a chain member that is silent for this long and was punctual before.
+/// A batch that takes longer is logged, because a lease has run out meanwhile.
 const SLOW_BATCH: Duration = Duration::from_millis(150);
 
 /// The shortest pause between two compactions of a log that is full.
@@ -223,6 +223,7 @@ where
     pub async fn run(mut self, shutdown: impl Future<Output = ()>) -> Result<(), HostError> {
         tokio::pin!(shutdown);
         recorder::set_own_loop(self.net.shard());
+        let pulse = self.net.show_pulse();
         let mut waiting = Waiting { urgent: VecDeque::new(), bulk: VecDeque::new(), requests: VecDeque::new() };
         let mut received: Vec<T::Request> = Vec::new();
         let mut is_open = true;
@@ -231,7 +232,10 @@ where
         let mut wake_up = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             waiting.requests.extend(received.drain(..));
-            let batch = catch_unwind(AssertUnwindSafe(|| self.batch(&mut waiting, is_first)));
+            let began = clock::now();
+            pulse.begin_batch(began);
+            let batch = catch_unwind(AssertUnwindSafe(|| self.batch(&mut waiting, is_first, began)));
+            pulse.end_batch();
             is_first = false;
             let more = match batch {
                 Ok(Ok(more)) => more,
@@ -298,8 +302,12 @@ where
     }
 
     /// Handles waiting events, as many as there is time for. Returns whether more are waiting.
-    fn batch(&mut self, waiting: &mut Waiting<P::Message, T::Request>, is_first: bool) -> Result<bool, WalError> {
-        let now = clock::now();
+    fn batch(
+        &mut self,
+        waiting: &mut Waiting<P::Message, T::Request>,
+        is_first: bool,
+        now: Instant,
+    ) -> Result<bool, WalError> {
         self.net.set_wall_ms(clock::wall_ms());
         let Self { driver, net, adapter, .. } = self;
         driver.begin_batch(now);

@@ -60,6 +60,7 @@ use tokio::sync::{Notify, broadcast, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use crate::buffer::Trim as _;
+use crate::work::Pulse;
 pub use exchange::Exchange;
 use exchange::{AddressBook, SecondaryHost};
 pub use founding::{Founders, Founding, Introduction, KnownNodes, ask_whether_new};
@@ -239,6 +240,7 @@ pub struct Net<M> {
     hybrid: HybridClock,
     wall_ms: u64,
     condition: watch::Receiver<Condition>,
+    pub(crate) pulse: Option<Arc<Pulse>>,
 }
 
 /// The role of a host among the hosts of its node.
@@ -293,13 +295,20 @@ impl<M: Wire + Clone + Send + 'static> Net<M> {
         let mut condition = common.routing.condition.subscribe();
         condition.mark_changed();
         let hybrid = HybridClock::default();
-        Self { common, role, peers: Vec::new(), address_book_version: 0, hybrid, wall_ms: 0, condition }
+        Self { common, role, peers: Vec::new(), address_book_version: 0, hybrid, wall_ms: 0, condition, pulse: None }
     }
 
     /// Lets secondary hosts of this node have links, too.
     #[must_use]
     pub fn exchange(&self) -> Exchange<M> {
         Exchange(Arc::clone(&self.common))
+    }
+
+    /// Lets the mesh speak for the loop on the calling thread while that is at work.
+    pub(crate) fn show_pulse(&mut self) -> Arc<Pulse> {
+        let pulse = Pulse::new(self.shard());
+        self.common.routing.loops().add(&pulse);
+        Arc::clone(self.pulse.insert(pulse))
     }
 
     pub(crate) fn shard(&self) -> u32 {

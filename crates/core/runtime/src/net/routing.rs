@@ -18,6 +18,7 @@ use tokio::time::{sleep, timeout};
 use super::hello::{GREETED, GREETING, frame_of};
 use super::{Common, Lane, LaneId, NetMetrics, PeerLane};
 use crate::clock;
+use crate::work::Loops;
 
 /// The largest greeting: its padding, and news of as many nodes as a cluster may have.
 pub(super) const GREETING_BYTES_MAX: usize = PADDING_BYTES_MAX + (32 << 10);
@@ -33,6 +34,7 @@ pub(super) struct Routing {
     mesh: Mutex<Mesh>,
     /// The largest write for each node since the mesh last looked.
     uses: Mutex<BTreeMap<NodeId, usize>>,
+    loops: Mutex<Loops>,
     /// How long the greetings of each peer took to be answered.
     round_trips: Mutex<BTreeMap<NodeId, Histogram>>,
     /// Tells the mesh's task that a greeting or an answer has arrived.
@@ -51,6 +53,7 @@ impl Routing {
         Self {
             mesh: Mutex::new(Mesh::new(me, epoch)),
             uses: Mutex::default(),
+            loops: Mutex::default(),
             round_trips: Mutex::default(),
             news: Notify::new(),
             runtime: OnceLock::new(),
@@ -64,6 +67,10 @@ impl Routing {
 
     fn mesh(&self) -> MutexGuard<'_, Mesh> {
         self.mesh.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn loops(&self) -> MutexGuard<'_, Loops> {
+        self.loops.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn round_trips(&self) -> MutexGuard<'_, BTreeMap<NodeId, Histogram>> {
@@ -212,6 +219,7 @@ fn poll(routing: &Routing) -> (Vec<(NodeId, Greeting)>, Outlook, quorate_model::
     }
     mesh.note_sync(crate::syncs::sync_time());
     let now = clock::now();
+    mesh.note_work(routing.loops().working(now));
     (mesh.poll(now), mesh.outlook(now), mesh.due())
 }
 

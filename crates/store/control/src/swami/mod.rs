@@ -113,10 +113,10 @@ use quorate_protocols::paxos::log::{self, Lease};
 
 /// How long a node of a chain may serve after it asked for a lease. The term is short, so that a killed node is removed within a quarter of
 /// a second. A node renews three times per term. Clock rates may differ by 0.2%.
-pub const LEASE: Lease = Lease { term: crate::settings::SILENCE_ALLOWED, drift_per_million: DRIFT_PER_MILLION };
+pub const LEASE: Lease = Lease { term: Duration::from_millis(150), drift_per_million: DRIFT_PER_MILLION };
 
 /// The longest that a swami waits for a slow member or a joiner: see [`Swami::patient`].
-pub const PATIENCE_MAX: Duration = crate::settings::FAILOVER_MIN_MAX;
+pub const PATIENCE_MAX: Duration = Duration::from_secs(2);
 
 /// A message between members and clients of the `_system` log, swamis, and nodes of chains.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

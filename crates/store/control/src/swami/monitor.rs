@@ -161,7 +161,7 @@ impl ChainMonitor {
         }
     }
 
-    /// Restarts the timeout of a node that is alive, and has yet to hear of the current configuration.
+    /// Restarts the timeout of a node that is alive, and cannot get a lease yet.
     pub fn wait_for(&mut self, node: NodeId, now: Instant) {
         if let Some(replica) = self.replicas.get_mut(&node) {
             replica.since = Some(now);

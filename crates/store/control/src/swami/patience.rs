@@ -16,6 +16,9 @@
 //! A swami that was paused could not receive renewals, so it counts silence from the end of its pause. It detects a pause by a gap between
 //! its own steps: at least its own node asks for leases all the time.
 //!
+//! A node whose loop is at work on one long batch cannot renew. The others hear that from its mesh and report it, and its silence counts
+//! from the last such report.
+//!
 //! The nodes of a sleeping keyspace have no reason to renew. So silence counts from when this swami learned that the keyspace is awake, or
 //! that it exists. And pauses of a node that has yet to join the chain do not raise the timeout that it gets as a member.
 
@@ -75,6 +78,8 @@ struct Renewals {
     last_in_chain: Option<Instant>,
     /// Whether the node has believed, in any of these renewals, that it was in the chain.
     was_placed: bool,
+    /// When another node last reported that it is at work.
+    worked: Instant,
 }
 
 impl Patience {
@@ -132,10 +137,18 @@ impl Patience {
                     let (epoch, was_placed) = (asked.epoch, is_placed);
                     let (punctuality, own_punctuality) =
                         (Punctuality::first_heard(now), Punctuality::first_heard(asked.at));
-                    let first = Renewals { epoch, punctuality, own_punctuality, last_in_chain, was_placed };
+                    let first =
+                        Renewals { epoch, punctuality, own_punctuality, last_in_chain, was_placed, worked: now };
                     self.renewals.insert((chain, node), first);
                 }
             }
+        }
+    }
+
+    /// Records that a node is at work.
+    pub fn on_work(&mut self, chain: u32, node: NodeId, now: Instant) {
+        if let Some(known) = self.renewals.get_mut(&(chain, node)) {
+            known.worked = now;
         }
     }
 
@@ -172,7 +185,7 @@ impl Patience {
 
     /// From when the silence of a node counts.
     pub fn silent_since(&self, chain: u32, node: NodeId) -> Instant {
-        let heard = self.renewals.get(&(chain, node)).map(|known| known.punctuality.heard());
+        let heard = self.renewals.get(&(chain, node)).map(|known| known.punctuality.heard().max(known.worked));
         heard.max(self.awake_since(chain)).map_or(self.running_since, |since| since.max(self.running_since))
     }
 

@@ -27,7 +27,8 @@ impl World<'_> {
             }
             Fault::LoseDisk { node, down } => self.lose_disk(*node, *down),
             Fault::SyncFails { node, down } => self.nodes[*node].sync_fails_for = Some(*down),
-            Fault::Pause { node, lasts } => {
+            fault @ (Fault::Pause { node, lasts } | Fault::Work { node, lasts }) => {
+                self.nodes[*node].host.works_for = matches!(fault, Fault::Work { .. }).then_some(*lasts);
                 self.counts.pauses += 1;
                 let pause = index as u64;
                 self.nodes[*node].paused = Some(pause);
@@ -77,6 +78,7 @@ impl World<'_> {
             Fault::Crash { .. }
             | Fault::SyncFails { .. }
             | Fault::Pause { .. }
+            | Fault::Work { .. }
             | Fault::LoseDisk { .. }
             | Fault::HangingDisk { .. } => {}
         }
@@ -146,6 +148,7 @@ impl World<'_> {
 
     pub(super) fn resume(&mut self, node: usize) {
         self.nodes[node].paused = None;
+        self.end_work(node);
         let deferred: Vec<_> = self.deferred.extract_if(.., |(other, _)| *other == node).collect();
         for (_, scheduled) in deferred {
             self.at(self.now, scheduled);

@@ -20,6 +20,8 @@ pub(super) struct Host {
     setting: u64,
     relays: BTreeMap<NodeId, NodeId>,
     pub condition: Condition,
+    /// The length of the processes' pause, if they are at work in it.
+    pub works_for: Option<Duration>,
 }
 
 /// A greeting or an answer on its way. Nodes are counted from 0.
@@ -49,6 +51,13 @@ impl World<'_> {
 
     pub(super) fn end_host(&mut self, node: usize) {
         self.nodes[node].host.mesh = None;
+    }
+
+    pub(super) fn end_work(&mut self, node: usize) {
+        if let Some(time) = self.nodes[node].host.works_for.take() {
+            self.tell(node, &News::Excuse(time));
+            self.poll_mesh(node);
+        }
     }
 
     pub(super) fn fill_disk(&mut self, node: usize, is_full: bool) {
@@ -119,15 +128,19 @@ impl World<'_> {
         self.setting_count += 1;
         let (setting, host) = (self.setting_count, &mut self.nodes[node].host);
         let Some(mesh) = &mut host.mesh else { return };
+        let is_working = host.works_for.is_some();
+        mesh.note_work(Vec::from_iter(is_working.then_some(0)));
         let (greetings, outlook, due) = (mesh.poll(now), mesh.outlook(now), mesh.due());
         host.setting = setting;
-        let is_rerouted = std::mem::replace(&mut host.relays, outlook.relays) != host.relays;
+        let is_rerouted = !is_working && std::mem::replace(&mut host.relays, outlook.relays) != host.relays;
         self.after(Duration::from_nanos(clock.real(due - now) + 1), ScheduledEvent::MeshAlarm { node, setting });
         for (to, greeting) in greetings {
             let to = self.nodes.iter().position(|node| node.id == to).expect("the peers are the nodes");
             self.send_greeting(Greeted { from: node, to, is_answer: false, greeting });
         }
-        self.change_condition(node, |condition| condition.reach = outlook.reach);
+        if !is_working {
+            self.change_condition(node, |condition| condition.reach = outlook.reach);
+        }
         if is_rerouted {
             self.tell(node, &News::Rerouted);
         }

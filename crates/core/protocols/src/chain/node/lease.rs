@@ -68,7 +68,7 @@ impl<M: Machine> Node<M> {
     pub(super) fn renew_lease(&mut self, cx: &mut Context<'_, Self>) {
         let Some(term) = self.wanted_term() else { return };
         self.keep_timing(cx);
-        let Some(request) = self.lease_request(cx.now) else { return cx.set(Timer::Renew, term..term) };
+        let Some(request) = self.lease_request(cx.me.shard, cx.now) else { return cx.set(Timer::Renew, term..term) };
         // A lease depends on no entry, so a slow disk does not delay the request.
         for swami in &self.swamis {
             cx.send_without(self.syncs.records_after_epoch(), *swami, PeerMessage::Membership(request.clone()).into());
@@ -78,9 +78,10 @@ impl<M: Machine> Node<M> {
 
     /// The host tells the condition of the node, and the swamis hear of it at once.
     pub(super) fn on_condition(&mut self, condition: Condition, cx: &mut Context<'_, Self>) {
-        // Overdue answers come and go on a busy machine, and the next request tells of them soon enough.
+        // Overdue answers and long batches come and go on a busy machine, and the next request tells of them soon enough.
         self.condition.reach.overdue.clone_from(&condition.reach.overdue);
         self.condition.reach.strained.clone_from(&condition.reach.strained);
+        self.condition.reach.working.clone_from(&condition.reach.working);
         if self.condition != condition {
             self.condition = condition;
             self.renew_lease(cx);
@@ -88,7 +89,7 @@ impl<M: Machine> Node<M> {
     }
 
     /// What to send to the swamis. A member that has lost its data asks for no lease: the swami then removes it, and it may join again.
-    fn lease_request(&self, now: Instant) -> Option<membership::Message> {
+    fn lease_request(&self, keyspace: u32, now: Instant) -> Option<membership::Message> {
         let has_level = Feature::LeastCopies.is_on(self.level);
         // A node outside the chain asks too, so that the swami knows that it is available. Its disk may have been lost, so it claims no
         // configuration.
@@ -103,7 +104,7 @@ impl<M: Machine> Node<M> {
         let asked = Asked { epoch: self.epoch, at: now };
         let is_answered = self.read_lease.is_answered(now);
         Some(if Feature::Mesh.is_on(self.level) {
-            membership::Message::Report(Box::new(self.report(asked, prefix_len)))
+            membership::Message::Report(Box::new(self.report(keyspace, asked, prefix_len)))
         } else if has_level {
             membership::Message::RenewAt { asked, prefix_len, is_answered, pace: self.pace(now), makes_way: false }
         } else {

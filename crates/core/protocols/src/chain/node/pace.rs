@@ -50,6 +50,10 @@ impl Syncs {
         }
     }
 
+    pub fn excuse(&mut self, time: Duration) {
+        self.timer.excuse(time);
+    }
+
     pub fn recent(&self) -> Duration {
         self.last_two[0].max(self.last_two[1])
     }
@@ -121,10 +125,11 @@ impl<M: Machine> Node<M> {
     }
 
     /// All that this node observes.
-    pub(super) fn report(&self, asked: Asked, prefix_len: u64) -> Report {
+    pub(super) fn report(&self, keyspace: u32, asked: Asked, prefix_len: u64) -> Report {
         let now = asked.at;
         let mut condition = self.condition.clone();
         condition.reach.far.retain(|node, _| self.configuration.replicas().any(|replica| replica == *node));
+        condition.reach.working.retain(|(_, working)| *working == keyspace);
         let progress = match self.snapshot_in() {
             Some(snapshot) if snapshot.is_whole() || snapshot.machine().is_busy() => now.0, // our storage is at work on it
             Some(snapshot) => checksum(snapshot.at()).into(),

@@ -25,6 +25,9 @@ impl Swami {
 
     fn on_observations(&mut self, number: u32, node: NodeId, report: Report, cx: &mut Context<'_, Self>) {
         let (asked, prefix_len) = (report.asked, report.prefix_len);
+        for (working, _) in report.condition.reach.working.iter().filter(|(_, keyspace)| *keyspace == number) {
+            self.wait_for_work(number, *working, cx.now);
+        }
         let is_alarming = self.patience.as_mut().is_some_and(|it| it.reports.on_report(number, node, report, cx.now));
         // So the lease of such a node has run out by the time that its own report, which takes the same bad links, confirms the trouble.
         if !self.patience.as_ref().is_some_and(|it| it.reports.is_unreached(number, node, cx.now)) {
@@ -32,6 +35,19 @@ impl Swami {
         }
         if is_alarming {
             self.decide_one(number, cx);
+        }
+    }
+
+    /// Restarts the timeout of a node that is silent only because it is at work. It gets no lease by that.
+    fn wait_for_work(&mut self, number: u32, node: NodeId, now: Instant) {
+        let Some(patience) = self.patience.as_mut().filter(|it| !it.reports.is_unreached(number, node, now)) else {
+            return;
+        };
+        patience.on_work(number, node, now);
+        if let Phase::Deciding(deciding) = &mut self.phase
+            && let Some(monitor) = deciding.monitors.get_mut(&number).filter(|monitor| !monitor.is_leaving(node))
+        {
+            monitor.wait_for(node, now);
         }
     }
 

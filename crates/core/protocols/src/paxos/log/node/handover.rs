@@ -67,6 +67,7 @@ impl<M: Machine> Node<M> {
     pub(super) fn on_condition(&mut self, condition: Condition, cx: &mut Context<'_, Self>) {
         let (begins_to_stop, shunned) = (condition.is_stopping && !self.condition.is_stopping, self.shuns_leader());
         let (was_hindered, was_strained) = (self.is_hindered(), self.is_strained());
+        let has_worked = self.is_leader_at_work(cx) && !self.is_called();
         self.condition = condition;
         if let Some(pace) = self.pace.as_mut().filter(|_| was_hindered) {
             pace.handover.hindered_at = Some(cx.now);
@@ -77,7 +78,7 @@ impl<M: Machine> Node<M> {
         if self.is_strained() && !was_strained && matches!(self.phase, Phase::Leading(_)) {
             self.step_aside(cx);
         }
-        if self.shuns_leader() != shunned {
+        if self.shuns_leader() != shunned || (has_worked && !self.is_leader_at_work(cx)) {
             self.restart_wait();
         }
     }
@@ -122,6 +123,12 @@ impl<M: Machine> Node<M> {
 
     pub(super) fn shuns_leader(&self) -> bool {
         self.followed().is_some_and(|ballot| self.shuns(ballot.node))
+    }
+
+    /// Whether the leader is silent only because its loop is at work.
+    pub(super) fn is_leader_at_work(&self, cx: &Context<'_, Self>) -> bool {
+        let works = |ballot: Ballot| self.condition.reach.working.contains(&(ballot.node, cx.me.shard));
+        self.followed().is_some_and(|ballot| works(ballot) && !self.is_given_up(ballot)) && !self.shuns_leader()
     }
 
     /// A sync that began at `since` has ended.

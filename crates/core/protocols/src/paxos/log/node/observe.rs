@@ -23,7 +23,7 @@
 //! about the same time. So a follower waits until its own grant ends, and then for a short random time. Usually one follower is first. If
 //! two collide, the higher ballot wins with the other's promise. A member whose grant lasts a little longer does not answer, and the
 //! candidate soon asks again. After a failed attempt a candidate backs off as in any log (`campaign`). A follower that stood still
-//! itself first reads the messages that came meanwhile.
+//! itself first reads the messages that came meanwhile, and none tries while the mesh says that the leader is at work.
 //!
 //! Source: Gray and Cheriton, "Leases", SOSP 1989.
 
@@ -111,8 +111,7 @@ impl<M: Machine> Node<M> {
     /// Notes a message from the leader of `ballot`, and restarts the wait. If that leader has called us to lead, its call has overtaken
     /// the message, and still holds.
     pub(super) fn note_leader(&mut self, ballot: Ballot, now: Instant) {
-        let is_called = self.observer.is_some_and(|observer| observer.wait == Wait::Called);
-        let is_called = is_called && !self.breaks(Mutant::ForgetsCall);
+        let is_called = self.is_called() && !self.breaks(Mutant::ForgetsCall);
         self.restart_wait();
         let (Some(observer), Some(pace)) = (&mut self.observer, &mut self.pace) else { return };
         pace.candidate = None;
@@ -123,6 +122,11 @@ impl<M: Machine> Node<M> {
             }
             leader => *leader = Some((ballot, Punctuality::first_heard(now))),
         }
+    }
+
+    /// Whether the leader has given up, and asked us to lead.
+    pub(super) fn is_called(&self) -> bool {
+        self.observer.is_some_and(|observer| observer.wait == Wait::Called)
     }
 
     /// The ballot of the leader that was heard last, in a log that measures.

@@ -143,6 +143,7 @@ impl<M: Machine> Node<M> {
         {
             pace.last_sync = if took < SYNC_QUICK { Duration::ZERO } else { took };
             self.terms.synced = pace.syncing_term;
+            let since = pace.sync.counted_from(since);
             self.judge_finished_sync(since, cx);
         }
     }

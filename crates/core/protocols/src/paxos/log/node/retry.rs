@@ -37,9 +37,11 @@ impl<M: Machine> Node<M> {
     }
 
     pub(super) fn on_retry(&mut self, cx: &mut Context<'_, Self>) {
+        let awaits_work = !self.is_called() && self.is_leader_at_work(cx);
         let has_stood_still = self.end_wait(cx.now);
         match &self.phase {
             Phase::Following if has_stood_still => {} // the leader's messages may be waiting for us
+            Phase::Following if awaits_work => {}
             Phase::Following if self.is_copied_to() => {} // the copy makes progress, so we need no leader yet
             Phase::Following if self.is_member() => self.campaign(cx),
             Phase::Following => {
