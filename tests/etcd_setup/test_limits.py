@@ -39,6 +39,7 @@ def test_the_longest_transactions_evict_no_member(binary, folder, replication):
         assert node.call("kv/txn", compare=absent, success=puts(f"{node.number}/", OPS_MAX, bytes(100)))["succeeded"]
         assert "too many operations" in node.request("POST /v3/kv/txn", {"success": puts("more", OPS_MAX + 1)}).text
     assert term(last) == before
+    spare.kill()  # or it could take the place of the member that restarts
     last.restart()
     assert last.call("kv/range", key=b64("4/"), range_end=b64("40"), count_only=True)["count"] == str(OPS_MAX)
 
@@ -56,6 +57,30 @@ def test_the_largest_values_evict_no_member(binary, folder, replication):
         assert b'"created":true' in events.readline()
         assert b64(value).encode() in events.readline()
     assert term(last) == before
+
+
+@pytest.mark.quiet
+@pytest.mark.parametrize("replication", ["chain", "consensus"])
+def test_the_longest_transactions_beside_the_largest_value_evict_no_member(binary, folder, replication):
+    first, _, last, spare = raised(binary, folder, replication)
+    before, value = term(last), random.Random(1).randbytes(BYTES_MAX - 1024)
+    for node in (first, last, spare):
+        node.call("kv/put", key=b64("large"), value=b64(value))
+        absent = [{"key": b64(f"{node.number}/{number}"), "target": "CREATE"} for number in range(OPS_MAX)]
+        assert node.call("kv/txn", compare=absent, success=puts(f"{node.number}/", OPS_MAX, value[:1500]))["succeeded"]
+    assert term(last) == before
+    spare.kill()  # or it could take the place of the member that restarts
+    last.restart()
+    assert base64.b64decode(last.call("kv/range", key=b64("large"))["kvs"][0]["value"]) == value
+
+
+def test_a_lowered_limit_counts_keys_and_values_in_each_api(binary, folder):
+    [node] = Cluster(binary, folder, 1, flags=["--max-request-bytes=1000"]).up()
+    key, value = "k" * 600, "v" * 600
+    assert node.request("PUT /v1/kv/short", value).status == 200
+    assert node.request(f"PUT /v1/kv/{key}", value).status == 413
+    assert node.request(f"PUT /v1/versions/{key}", value).status == 413
+    assert "request is too large" in node.request("POST /v3/kv/put", {"key": b64(key), "value": b64(value)}).text
 
 
 def test_an_import_warns_of_values_that_could_not_be_written_again(binary, folder):

@@ -5,22 +5,18 @@
 //! them directly. These files never change: merging replaces them by others and deletes each one when no snapshot has it. Dropping the last
 //! snapshot with a file would delete the file, which takes half a second on some disks, so the flusher's thread does that.
 
-use std::ops::Bound;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
-use bytes::Bytes;
 use fjall::{AbstractTree as _, AnyTree, Database, Keyspace, UserKey, UserValue};
 use lsm_tree::Tree;
 use lsm_tree::table::filter::standard_bloom;
 
 use super::flusher::Shared;
+use super::pieces::{Bounds, Lengths};
 use super::prefetch::Prefetched;
 
-/// A range of the engine's keys.
-pub(super) type Bounds = (Bound<Bytes>, Bound<Bytes>);
-
-type Found = lsm_tree::Result<Option<UserValue>>;
-type Entries = Box<dyn DoubleEndedIterator<Item = lsm_tree::Result<(UserKey, UserValue)>>>;
+type Found = Result<Option<UserValue>, fjall::Error>;
+type Entries = Box<dyn DoubleEndedIterator<Item = Result<(UserKey, UserValue), fjall::Error>>>;
 type Get = dyn Fn(&[u8]) -> Found + Send + Sync;
 type Range = dyn Fn(&Bounds) -> Entries + Send + Sync;
 
@@ -38,12 +34,13 @@ pub(super) struct EngineSnapshot {
     /// `None` for a blank table.
     files: Option<Files>,
     flusher: Weak<Shared>,
+    pub(super) lengths: Arc<Lengths>,
     pub(super) prefetched: Prefetched,
 }
 
 impl EngineSnapshot {
     /// A snapshot of `keyspace`. This may wait for the disk. `flusher` deletes the files in the end.
-    pub(super) fn of(database: &Database, keyspace: &Keyspace, flusher: Weak<Shared>) -> Self {
+    pub(super) fn of(database: &Database, keyspace: &Keyspace, flusher: Weak<Shared>) -> Result<Self, fjall::Error> {
         let AnyTree::Standard(tree) = &keyspace.tree else {
             unreachable!("no table stores its values separately from its keys")
         };
@@ -51,28 +48,43 @@ impl EngineSnapshot {
         let snapshot = database.snapshot();
         let seqno = snapshot.seqno();
         let whole = tree.get_version_history_lock().get_version_for_snapshot(seqno);
-        let version = tree.current_version();
+        let stored = Arc::new(move |bounds: &Bounds| {
+            let entries = Tree::create_internal_range(whole.clone(), bounds, seqno, None);
+            Box::new(entries.map(|entry| Ok(entry.map(|entry| (entry.key.user_key, entry.value))?))) as Entries
+        });
+        let lengths = Arc::new(Lengths::read(&*stored)?);
+        let (version, pieces) = (tree.current_version(), (Arc::clone(&lengths), Arc::clone(&stored)));
         let get = move |key: &[u8]| {
             let hash = standard_bloom::Builder::get_hash(key);
             let runs = version.iter_levels().flat_map(|level| level.iter());
             for table in runs.filter_map(|run| run.get_for_key(key)) {
                 if let Some(entry) = table.get(key, seqno, hash)? {
-                    return Ok((!entry.is_tombstone()).then_some(entry.value));
+                    let value = (!entry.is_tombstone()).then_some(entry.value);
+                    return value.map(|value| pieces.0.complete(key, value, &*pieces.1)).transpose();
                 }
             }
             Ok(None)
         };
+        let for_range = Arc::clone(&lengths);
         let range = move |bounds: &Bounds| {
-            let entries = Tree::create_internal_range(whole.clone(), bounds, seqno, None);
-            Box::new(entries.map(|entry| entry.map(|entry| (entry.key.user_key, entry.value)))) as Entries
+            let entries = stored(bounds);
+            if for_range.is_empty() {
+                return entries;
+            }
+            let (lengths, stored) = (Arc::clone(&for_range), Arc::clone(&stored));
+            Box::new(entries.map(move |entry| {
+                let (key, value) = entry?;
+                let value = lengths.complete(&key, value, &*stored)?;
+                Ok((key, value))
+            })) as Entries
         };
         let files = Files { get: Box::new(get), range: Box::new(range), _open: keyspace.clone() };
-        Self { files: Some(files), flusher, prefetched: Prefetched::default() }
+        Ok(Self { files: Some(files), flusher, lengths, prefetched: Prefetched::default() })
     }
 
     /// The value of the engine's key `key`.
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<UserValue>, fjall::Error> {
-        self.files.as_ref().map_or(Ok(None), |files| (files.get)(key)).map_err(Into::into)
+        self.files.as_ref().map_or(Ok(None), |files| (files.get)(key))
     }
 
     /// The entries within `bounds`, in the order of their keys.
@@ -81,7 +93,7 @@ impl EngineSnapshot {
         bounds: &Bounds,
     ) -> impl DoubleEndedIterator<Item = Result<(UserKey, UserValue), fjall::Error>> + use<> {
         let none = || Box::new(std::iter::empty()) as Entries;
-        self.files.as_ref().map_or_else(none, |files| (files.range)(bounds)).map(|entry| entry.map_err(Into::into))
+        self.files.as_ref().map_or_else(none, |files| (files.range)(bounds))
     }
 }
 

@@ -17,6 +17,7 @@ use super::early_sync::EarlySync;
 use super::engine_snapshot::EngineSnapshot;
 use super::generations::Generations;
 use super::merge::{BoxedSource, End, Merge};
+use super::pieces::Splitter;
 use super::prefetch::Coldness;
 use super::resident::Allowance;
 use super::{ENTRY_PREFIX, MARKER_KEY, StoreError, engine_error};
@@ -116,6 +117,8 @@ pub(super) struct Shared {
     /// Whether the failure may be gone after a restart.
     pub(super) is_transient: AtomicBool,
     pub(super) is_condemned: AtomicBool,
+    /// Whether long values are written in pieces.
+    pub(super) may_split: AtomicBool,
     early_sync: EarlySync,
     pub(super) commit_time: Histogram,
     /// How many runs waited to be merged when the last run was added.
@@ -153,6 +156,7 @@ impl Flusher {
             failed: OnceLock::new(),
             is_transient: AtomicBool::new(false),
             is_condemned: AtomicBool::new(false),
+            may_split: AtomicBool::new(false),
             early_sync: EarlySync::start(Path::new(&*folder)),
             commit_time: Histogram::default(),
             run_count: AtomicU64::new(0),
@@ -210,8 +214,8 @@ impl Shared {
     }
 
     /// A snapshot of `keyspace`. This may wait for the disk.
-    pub(super) fn snapshot(self: &Arc<Self>, keyspace: &Keyspace) -> Arc<EngineSnapshot> {
-        Arc::new(EngineSnapshot::of(&self.database, keyspace, Arc::downgrade(self)))
+    pub(super) fn snapshot(self: &Arc<Self>, keyspace: &Keyspace) -> Result<Arc<EngineSnapshot>, fjall::Error> {
+        EngineSnapshot::of(&self.database, keyspace, Arc::downgrade(self)).map(Arc::new)
     }
 
     /// Records a failure, unless there was one before. Returns the first one.
@@ -319,21 +323,24 @@ impl Shared {
         let mut merge =
             Merge::new(layers.iter().rev().map(|layer| Box::new(layer.changes.range(&[], None)) as BoxedSource<'_>));
         let mut rate_limit = RateLimit::new(layers);
+        let lengths = Arc::clone(&stored.published().snapshot.lengths);
+        let mut splitter = Splitter::new(&lengths, self.may_split.load(Ordering::Relaxed));
+        let mut write = |key: Bytes, value: Option<Bytes>| match value {
+            Some(value) => run.write(key, value),
+            None => run.write_tombstone(key),
+        };
         while let Some((key, value)) = merge.next_change(End::Front) {
             self.throttle(&mut rate_limit);
-            let key = entry_key(&key);
-            match value {
-                Some(value) => run.write(key, value)?,
-                None => run.write_tombstone(key)?,
-            }
+            write(entry_key(&key), splitter.split(&key, value))?;
         }
+        splitter.after_entries.into_iter().try_for_each(|(key, value)| write(key, value))?;
         let began = Instant::now();
         run.finish()?;
         self.commit_time.observe(began.elapsed());
         // The engine drops old versions of the table only when it merges, and these versions keep obsolete files. So this drops them.
         let needed_from = self.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
         keyspace.tree.get_version_history_lock().maintenance(keyspace.path(), needed_from)?;
-        let snapshot = self.snapshot(keyspace);
+        let snapshot = self.snapshot(keyspace)?;
         let published = Published { number: newest.number, snapshot, marker: newest.marker.clone() };
         *stored.published.lock().unwrap_or_else(PoisonError::into_inner) = published;
         // Release: a thread that reads the new number also sees what was published before.

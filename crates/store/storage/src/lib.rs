@@ -13,6 +13,7 @@
 //! A read looks into the overlay, the layers and the engine, newest first. A clone of a table keeps the state of all three, so it is a
 //! snapshot, whatever is written meanwhile. No read waits for a write of the engine (`engine_snapshot`).
 //! A small table answers most reads from a copy in memory (`resident`), and a large one fetches keys ahead (`prefetch`).
+//! A long value lies apart from its entry (`pieces`).
 //!
 //! *A crash leaves the last finished checkpoint or the one before it, never a part of one.* (1) Only the `flusher` writes to the engine,
 //! one checkpoint at a time and in order. (2) A checkpoint is one sorted run, whose first key is the marker with the checkpoint's index.
@@ -39,6 +40,7 @@ mod generations;
 mod keyspace_list;
 mod merge;
 mod partitions;
+mod pieces;
 mod prefetch;
 mod reclaim;
 mod resident;
@@ -55,6 +57,7 @@ use std::sync::atomic::Ordering;
 use fjall::Database;
 use lsm_tree::TreeId;
 use lsm_tree::compaction::Factory;
+use quorate_model::Feature;
 use quorate_model::codec::{DecodeError, Wire};
 use rustix::process::{Resource, getrlimit};
 
@@ -208,6 +211,11 @@ impl Store {
         Ok(Self { flusher, earlier_tree })
     }
 
+    /// Lets the store write what the cluster's feature level allows. Until then it writes what the previous release can read.
+    pub fn follow_level(&self, level: u32) {
+        self.flusher.shared.may_split.fetch_or(Feature::RequestLimits.is_on(level), Ordering::Relaxed);
+    }
+
     /// Why the store has failed; `None` if it has not. The node must end after a failure.
     #[must_use]
     pub fn failure(&self) -> Option<String> {
@@ -287,7 +295,7 @@ impl Store {
         let generations = Arc::new(generations);
         let mut stored = StoredTable::blank(Arc::downgrade(&generations), generation);
         if let Some(keyspace) = keyspace {
-            let snapshot = shared.snapshot(&keyspace);
+            let snapshot = shared.snapshot(&keyspace).map_err(failed)?;
             let marker = snapshot.get(MARKER_KEY).map_err(failed)?;
             let marker = marker.map(|bytes| Marker::from_bytes(bytes.into())).transpose();
             let marker = marker.map_err(|error| StoreError::Marker(shared.folder.to_string(), error))?;

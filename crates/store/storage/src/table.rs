@@ -10,10 +10,11 @@ use bytes::{Buf as _, Bytes};
 use quorate_kv::{Overlay, Table};
 use quorate_runtime::host::StoreFailure;
 
-use super::engine_snapshot::{Bounds, EngineSnapshot};
+use super::engine_snapshot::EngineSnapshot;
 use super::flusher::{Flusher, Layer, Marker, StoredTable, entry_key};
 use super::generations::Generations;
 use super::merge::{BoxedSource, Merge};
+use super::pieces::Bounds;
 use super::resident::{Allowance, Resident};
 use super::{ENTRY_PREFIX, KEY_BYTES_MAX, prefetch};
 

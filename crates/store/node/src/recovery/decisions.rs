@@ -50,7 +50,7 @@ impl Salvage<'_> {
         }
         fs::create_dir_all(folder.join("log"))?;
         let name = LogStart::read_or_draw(&folder.join("log"))?.name;
-        NewStore::create(&folder)?.finish(self.me, replication, Bump::default())?;
+        NewStore::create(&folder, None)?.finish(self.me, replication, Bump::default())?;
         self.restored(number, replication, Vec::new())?.write(self)?;
         Ok(name)
     }

@@ -58,10 +58,11 @@ pub(super) struct Largest {
 }
 
 impl NewStore {
-    /// Creates an empty store in the folder of a keyspace.
-    pub(super) fn create(folder: &Path) -> anyhow::Result<Self> {
+    /// Creates an empty store in the folder of a keyspace, for a cluster that may reach the feature level `level_max`.
+    pub(super) fn create(folder: &Path, level_max: Option<u32>) -> anyhow::Result<Self> {
         std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
         let store = Store::open(folder.join("store"), &StoreOptions::default())?;
+        store.follow_level(level_max.unwrap_or(quorate_model::LEVEL_MAX));
         // A blank table goes to disk piece by piece.
         let kv = Kv::new(store.table("kv")?.blank(), 0);
         Ok(Self { kv, largest: Largest::default(), last_puts: (Revision(0), 0), store })

@@ -88,7 +88,7 @@ impl NewCluster {
         check_empty(&config.data)?;
         let created = CreatedFolder((!config.data.exists()).then(|| config.data.clone()));
         let folder = DraftFolder::new(&config.data)?;
-        let store = NewStore::create(folder.path())?;
+        let store = NewStore::create(folder.path(), config.feature_level_max)?;
         let (config, cluster, mut system) = (config.clone(), cluster.to_owned(), System::default());
         let addresses = config.me().addresses();
         let wanted_len = (config.members.len() as u32).min(CHAIN_LENGTH_MAX);
@@ -234,6 +234,10 @@ impl NewCluster {
     pub fn finish(mut self, auth: Auth) -> anyhow::Result<Restored> {
         let mut state = self.system.state().clone();
         state.level = state.level.max(self.store.view().level()); // nodes that join must support the features that the data uses
+        let allows_long = self.config.feature_level_max.is_none_or(|max| Feature::RequestLimits.is_on(max));
+        if allows_long && self.store.largest().bytes > quorate_kv::budget::VALUE_BYTES_MAX as u64 {
+            state.level = state.level.max(Feature::RequestLimits.level()); // the store may have put a value into pieces
+        }
         state.settings = self.settings.clone().into();
         self.restored.users = auth.users.len();
         self.check_users(&auth)?;
@@ -319,7 +323,7 @@ impl NewCluster {
         fs::create_dir_all(folder.join("log"))?;
         let name = LogStart::read_or_draw(&folder.join("log"))?.name;
         if saved.is_on_log() {
-            let mut store = NewStore::create(&folder)?;
+            let mut store = NewStore::create(&folder, self.config.feature_level_max)?;
             load_history(&mut store, saved, snapshot, progress)?;
             store.grant(snapshot.leases(saved.number)?);
             store.finish(me, replication, self.bump)?;

@@ -21,6 +21,7 @@ pub(super) struct Tuning {
 impl Tuning {
     /// Tells the members of this loop the settings in `state`.
     pub fn follow_settings(&mut self, replica: &Replica, state: &State, cx: &mut AdapterContext<'_, Role>) {
+        replica.options.store.follow_level(state.level);
         tune_consensus(replica, state, cx);
         limit_kept_log(replica, state, cx);
         let kept_bytes = replica.options.memory.kept_bytes();
