@@ -76,7 +76,7 @@ impl Client {
         }
     }
 
-    /// The first `limit` keys from `keys.start` on, before `keys.end`. They come in one answer, which must stay below 16 MiB.
+    /// The first `limit` keys from `keys.start` on, before `keys.end`. They come in one answer, which must stay below 64 MiB.
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {

@@ -138,11 +138,7 @@ async fn put(services: &Services, key: Bytes, head: &Head, body: Sent<Raw>) -> S
     let mut conditions = conditions(&head.headers, &key)?;
     conditions.all.extend(fence(services, &head.headers).await?.as_ref().map(compare_and_set::held));
     let call = call(services, &head.headers)?;
-    let bytes_max = services.frontend().limits.requests.bytes_max();
-    let value = body.bytes(bytes_max).await?;
-    if key.len() + value.len() > bytes_max {
-        return Err(Error::RequestTooLarge.into());
-    }
+    let value = body.bytes(services.frontend().limits.requests.bytes_max()).await?;
     let put = Put { lease, prev_kv, ..Put::new(key.clone(), value) };
     let (revision, previous, permit) = if conditions.is_empty() {
         counted(services, Rpc::Put, services.frontend().keys.put(&call, put)).await?

@@ -45,8 +45,14 @@ impl Gate {
     /// Checks that the caller may do this. Returns the call with which the node carries the action out, and which is not checked again.
     ///
     /// # Errors
-    /// When credentials or a permission are missing, and [`Error::NoLeader`] if this node cannot tell.
+    /// When credentials or a permission are missing, or a write is too large; [`Error::NoLeader`] if this node cannot tell.
     pub async fn authorize(&self, call: &Call, action: Action<'_>) -> Result<Call, Error> {
+        if let Action::Command(command) | Action::Request(Request::Change(command)) = action
+            && !call.caller.is_node()
+            && command.payload_bytes() > self.topology.request_limits.bytes_max()
+        {
+            return Err(Error::RequestTooLarge);
+        }
         let is_free = self.auth.is_off() || call.caller.is_node() || matches!(action, Action::Public);
         let operation_id = if is_free { call.operation_id.clone() } else { self.check(call, action).await? };
         Ok(Call { caller: Caller::NODE, operation_id, ..*call })

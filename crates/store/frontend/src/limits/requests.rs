@@ -43,7 +43,7 @@ impl RequestLimits {
         self.0.bytes_max.load(Ordering::Relaxed)
     }
 
-    /// The same for any write. Workflows and JLB count on the default, even if clients get less.
+    /// The same for the writes of the node itself, like the records of workflows. They count on the default, even if clients get less.
     pub(crate) fn write_bytes_max(&self) -> usize {
         self.bytes_max().max(VALUE_BYTES_MAX)
     }
