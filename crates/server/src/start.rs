@@ -136,7 +136,8 @@ impl Ports {
         }
         let peers = listen(config.peer_address(), false).await?;
         if launch.may_found {
-            bootstrap::listen_before_founding(config, &peers).await.with_context(|| cannot_start(config))?;
+            let is_ours = |cluster: &str| cluster == config.cluster;
+            bootstrap::listen_before_founding(config, &peers, &is_ours).await.with_context(|| cannot_start(config))?;
         }
         let client_tls = ClientTls::start(config).with_context(|| cannot_start(config))?;
         let clients = listen_for_clients(config, client_tls.as_ref()).await?;

@@ -136,6 +136,12 @@ impl<R: Read + Seek> Snapshot<R> {
         Ok(settings)
     }
 
+    /// How many entries of etcd's log the file covers; 0 if it does not say.
+    pub fn applied_index(&mut self) -> io::Result<u64> {
+        let index = self.bolt.all(META)?.remove(&b"consistent_index"[..]);
+        Ok(index.and_then(|bytes| bytes[..].try_into().ok()).map_or(0, u64::from_be_bytes))
+    }
+
     /// Whether etcd wrote the file.
     #[must_use]
     pub fn is_of_etcd(&self) -> bool {

@@ -80,6 +80,17 @@ pub enum Claim {
     Unknown,
     /// The node that was asked knows of no cluster yet.
     Unfounded,
+    /// The node that was asked waits to begin a cluster from a file of etcd's.
+    Offers(Offer),
+}
+
+/// What a node says of the file that it is ready to import.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Offer {
+    /// Stands for the token and the list of members in its flags.
+    pub cluster: String,
+    /// How many entries of etcd's log the file covers.
+    pub index: u64,
 }
 
 /// The addresses of a node.

@@ -18,20 +18,26 @@ const LISTEN_FOR: Duration = Duration::from_millis(1_200);
 const HELLO_TIMEOUT: Duration = Duration::from_millis(200);
 const HELLO_BYTES_MAX: usize = 64 << 10;
 
-/// Listens for nodes of its cluster, if this node was started with `--found`, an empty folder and no other member.
+/// Listens for nodes of its cluster, if this node was started with `--found`, an empty folder and no other member. The name of
+/// that cluster passes `is_ours`.
 ///
 /// # Errors
 /// When such a node dials this one.
-pub async fn listen_before_founding(config: &Config, peers: &TcpListener) -> anyhow::Result<()> {
+pub async fn listen_before_founding(
+    config: &Config,
+    peers: &TcpListener,
+    is_ours: &dyn Fn(&str) -> bool,
+) -> anyhow::Result<()> {
     if config.members.len() > 1 || super::is_in_use(&config.data) {
         return Ok(());
     }
     let listening = async {
         while let Ok((stream, _)) = peers.accept().await {
-            if let Ok(Some(dialer)) = timeout(HELLO_TIMEOUT, dialing_node(config, stream)).await {
+            if let Ok(Some(dialer)) = timeout(HELLO_TIMEOUT, dialing_node(config, stream, is_ours)).await {
                 bail!(
                     "{dialer} counts this node as a member of its cluster, so --found would begin a second cluster under the same name. \
-                     List all members in the configuration; if this node's folder was lost, start it without --found"
+                     List all members in the configuration; if this node's folder was lost, start it without --found. \
+                     With etcd's flags, list all members in --initial-cluster"
                 );
             }
         }
@@ -41,7 +47,7 @@ pub async fn listen_before_founding(config: &Config, peers: &TcpListener) -> any
 }
 
 /// Describes the dialer, if it is a node that looks for this one.
-async fn dialing_node(config: &Config, mut stream: TcpStream) -> Option<String> {
+async fn dialing_node(config: &Config, mut stream: TcpStream, is_ours: &dyn Fn(&str) -> bool) -> Option<String> {
     let is_tls = quorate_tls::starts_with_tls(&stream).await.ok()?;
     let mut buffer = BytesMut::new();
     while stream.read_buf(&mut buffer).await.ok()? > 0 {
@@ -51,7 +57,7 @@ async fn dialing_node(config: &Config, mut stream: TcpStream) -> Option<String> 
         }
         if let Some((_, payload)) = take_frame(&mut buffer, HELLO_BYTES_MAX).ok()? {
             let hello = Hello::read(payload).ok()?;
-            let is_meant = (&hello.cluster, hello.to) == (&config.cluster, config.node_id());
+            let is_meant = is_ours(&hello.cluster) && hello.to == config.node_id();
             return is_meant.then(|| format!("node {}", hello.node.0));
         }
     }

@@ -25,6 +25,7 @@ mod agreement;
 mod first_members;
 pub mod known_cluster;
 mod lone_founder;
+mod offering;
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -39,6 +40,7 @@ use tokio::time::timeout;
 pub use agreement::Agreement;
 pub use first_members::FirstMembers;
 pub use lone_founder::listen_before_founding;
+pub use offering::Offering;
 
 use crate::config::Config;
 use crate::question::Question;

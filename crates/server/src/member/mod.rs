@@ -7,24 +7,26 @@
 //! | is in use | | resumes, whatever the flags say about the cluster |
 //! | is empty | run a cluster that has its address | joins as that node, or returns after a lost disk; a founder that is late founds |
 //! | is empty | run a cluster that lacks its address | is refused |
-//! | is empty | run none, or do not answer | founds the cluster if that is `new`; the first member imports a snapshot; else it waits |
+//! | is empty | run none, or do not answer | founds the cluster if that is `new`; with a file to import, see `import`; else it waits |
+
+mod import;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
-use quorate_backup::Checksum;
 use quorate_node::config::{AuthConfig, Bounds, Config, MemberConfig};
 use quorate_node::keyspace::{Directory, Keyspace};
-use quorate_node::recovery::{self, Bump, NewCluster};
-use quorate_node::registration::{Claim, Welcome};
-use quorate_node::{bootstrap, folder};
+use quorate_node::registration::{Claim, Offer, Welcome};
+use quorate_node::{bootstrap, folder, recovery};
 use quorate_runtime::clock;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+
+use import::Import;
 
 use crate::{Arrived, Overrides, Report, SIGNALLED, security_of};
 
@@ -54,7 +56,7 @@ pub enum ClusterState {
     New,
     /// It runs, and the node was added to it.
     Existing,
-    /// The first of the members begins it from this snapshot of etcd.
+    /// Each member has such a file of etcd's, and the cluster begins from the newest.
     Imported(PathBuf),
 }
 
@@ -80,9 +82,7 @@ impl EtcdMember {
 
     fn resumed(&self) -> anyhow::Result<Arrived> {
         if matches!(self.state, ClusterState::Imported(_)) {
-            tracing::warn!(
-                "remove --import: if this member loses its folder and reaches no other, it begins from that file again"
-            );
+            tracing::warn!("--import is ignored, since the data folder is in use: remove it, or move the folder away");
         }
         let known = Config::read(&self.config.own_path())?;
         let peer = if self.names_peer { &self.config } else { &known }.me().peer.clone();
@@ -138,54 +138,64 @@ impl EtcdMember {
             self.state != ClusterState::Existing || config.members.len() > 1,
             "a member that joins needs the others in --initial-cluster, as `etcdctl member add` prints it"
         );
+        let mut import = if let ClusterState::Imported(file) = &self.state { Some(Import::of(file)) } else { None };
         let mut warned = Instant::now();
-        loop {
-            let reason = match self.try_first_start(&config).await? {
-                Attempt::Arrived(arrived) => return Ok(*arrived),
-                Attempt::Waits(reason) => reason,
+        let way = loop {
+            let reason = match self.find_way(&config, import.as_mut()).await? {
+                Ok(way) => break way,
+                Err(reason) => reason,
             };
             if warned.elapsed() >= WARNING_INTERVAL {
                 warned = Instant::now();
                 tracing::warn!("this member has no data, and waits: {reason}");
             }
             sleep(RETRY_DELAY).await;
+        };
+        if let Some(import) = &mut import {
+            import.end_offer().await;
+        }
+        match (way, import) {
+            (Way::Joins(welcome), _) => self.joined(&config, &welcome),
+            (Way::Begins, None) => Ok(Arrived { config, may_found: true }),
+            (Way::Begins, Some(import)) => {
+                // Members of an earlier import must not take this cluster for theirs.
+                import
+                    .run(&config, &format!("{}-{}", self.config.cluster, short_hash(&clock::wall_ms().to_string())))?;
+                let config = self.as_node(Config::read(&config.own_path())?, config.me().peer.clone());
+                Ok(Arrived { config, may_found: false })
+            }
         }
     }
 
-    async fn try_first_start(&self, config: &Config) -> anyhow::Result<Attempt> {
+    /// Asks the other members once. The inner error says why the node has to ask again.
+    async fn find_way(&self, config: &Config, import: Option<&mut Import>) -> anyhow::Result<Result<Way, String>> {
         let security = security_of(config)?;
         let may_found = async || bootstrap::ask_whether_it_founds(config, &security).await;
-        let founder = Arrived { config: config.clone(), may_found: true };
-        let arrived = match (claim(config).await, &self.state) {
-            (Ok(Some(welcome)), state) => {
-                let is_founder = !welcome.is_new && (&welcome.cluster, welcome.node) == (&config.cluster, config.node);
-                let is_late = is_founder && *state == ClusterState::New && may_found().await.is_ok();
-                if is_late { founder } else { self.joined(config, &welcome)? }
+        Ok(match (claim(config).await?, import) {
+            (Heard::Granted(welcome), import) => {
+                let is_founded = welcome.cluster == config.cluster;
+                ensure!(
+                    import.is_none() || !is_founded,
+                    "the other members were started without --import, and have begun an empty cluster. Stop them, empty their data \
+                     folders, and start each with --import; or start this one without it"
+                );
+                let is_founder = !welcome.is_new && is_founded && welcome.node == config.node;
+                let is_late = is_founder && self.state == ClusterState::New && may_found().await.is_ok();
+                Ok(if is_late { Way::Begins } else { Way::Joins(Box::new(welcome)) })
             }
-            (Ok(None), _) => bail!(
-                "the other members run a cluster that has no member at {}: add it with `etcdctl member add`, and start it with the \
-                 variables which that prints",
-                config.me().peer
-            ),
-            (Err(_), ClusterState::New) => match may_found().await {
-                Ok(()) => founder,
-                Err(error) => return Ok(Attempt::Waits(format!("{error:#}"))),
-            },
-            (Err(_), ClusterState::Imported(file)) if config.node == 1 => match may_found().await {
-                Ok(()) => self.imported(config, file)?,
-                Err(error) => return Ok(Attempt::Waits(format!("{error:#}"))),
-            },
-            (Err(error), ClusterState::Imported(_)) => {
-                return Ok(Attempt::Waits(format!(
-                    "{} imports the snapshot first ({error})",
-                    config.members[0].name()
-                )));
+            (Heard::NoCluster { offers, reasons }, Some(import)) => {
+                import.is_chosen(config, &offers, &reasons).await?.map(|()| Way::Begins)
             }
-            (Err(error), ClusterState::Existing) => {
-                return Ok(Attempt::Waits(format!("no other member admits it ({error})")));
+            (Heard::NoCluster { offers, .. }, None) if !offers.is_empty() => {
+                Err("another member waits to import etcd's data, for which this one needs --import too".to_owned())
             }
-        };
-        Ok(Attempt::Arrived(Box::new(arrived)))
+            (Heard::NoCluster { .. }, None) if self.state == ClusterState::New => {
+                may_found().await.map(|()| Way::Begins).map_err(|error| format!("{error:#}"))
+            }
+            (Heard::NoCluster { reasons, .. }, None) => {
+                Err(format!("no other member admits it ({})", reasons.join("; ")))
+            }
+        })
     }
 
     fn joined(&self, config: &Config, welcome: &Welcome) -> anyhow::Result<Arrived> {
@@ -204,31 +214,21 @@ impl EtcdMember {
         let config = self.as_node(welcome.configure(config.clone()), config.me().peer.clone());
         Ok(Arrived { config, may_found: false })
     }
-
-    fn imported(&self, config: &Config, file: &Path) -> anyhow::Result<Arrived> {
-        // Members of an earlier import must not take this cluster for theirs.
-        let cluster = format!("{}-{}", self.config.cluster, short_hash(&clock::wall_ms().to_string()));
-        let checksum = if file.ends_with("member/snap/db") { Checksum::Ignored } else { Checksum::Required };
-        tracing::info!("importing {}", file.display());
-        let new = NewCluster::begin(config, &cluster, Bump::default())?.expecting_others();
-        let restored =
-            new.restore(file, checksum, &|| ()).with_context(|| format!("cannot import {}", file.display()))?;
-        tracing::info!(
-            "imported revision {}, with {} keys and {} users",
-            restored.revision,
-            restored.keys,
-            restored.users
-        );
-        let config = self.as_node(Config::read(&config.own_path())?, config.me().peer.clone());
-        Ok(Arrived { config, may_found: false })
-    }
 }
 
-/// What came of asking the other members once.
-enum Attempt {
-    Arrived(Box<Arrived>),
-    /// The node has to ask again, for this reason.
-    Waits(String),
+/// How a node gets its first data.
+enum Way {
+    /// It founds the cluster, or imports its file.
+    Begins,
+    Joins(Box<Welcome>),
+}
+
+/// What the other members say.
+enum Heard {
+    /// They run a cluster that knows this node.
+    Granted(Welcome),
+    /// None runs a cluster: what each one offers to import, by its number, and why the others say nothing.
+    NoCluster { offers: BTreeMap<u32, Offer>, reasons: Vec<String> },
 }
 
 fn short_hash(text: &str) -> String {
@@ -240,27 +240,35 @@ fn refuse_data_of_etcd(data: &Path) -> anyhow::Result<()> {
     ensure!(
         !data.join("member").exists(),
         "{folder} has etcd's data, which Quorate does not touch. To import it: stop all clients, and then all members of etcd. On each \
-         machine, move the folder away, like `mv {folder} {folder}.old`. Start each member with `--import {folder}.old/member/snap/db`, or \
+         machine, move the folder away, like `mv {folder} {folder}.old`. Start each member with `--import {folder}.old`, or \
          with a file from `etcdctl snapshot save`; ETCD_IMPORT is the same. All need the same --initial-cluster, with the state `new`"
     );
     Ok(())
 }
 
-/// What the first member that runs a cluster says; `None` if that cluster does not know this node.
-async fn claim(config: &Config) -> anyhow::Result<Option<Welcome>> {
-    let security = security_of(config)?;
-    let others = config.members.iter().filter(|member| member.id != config.node);
-    let asked = others.map(|member| bootstrap::ask_to_claim(config, &security, &member.peer));
-    let (mut answers, mut reasons) = (asked.collect::<FuturesUnordered<_>>(), Vec::new());
-    while let Some(answer) = answers.next().await {
+/// Asks all other members, until one runs a cluster.
+async fn claim(config: &Config) -> anyhow::Result<Heard> {
+    let security = &security_of(config)?;
+    let asked = config
+        .members
+        .iter()
+        .filter(|member| member.id != config.node)
+        .map(async |member| (member, bootstrap::ask_to_claim(config, security, &member.peer).await));
+    let (mut answers, mut offers, mut reasons) = (asked.collect::<FuturesUnordered<_>>(), BTreeMap::new(), Vec::new());
+    while let Some((member, answer)) = answers.next().await {
         match answer {
-            Ok(Claim::Granted(welcome)) => return Ok(Some(welcome)),
-            Ok(Claim::Unknown) => return Ok(None),
-            Ok(Claim::Unfounded) => reasons.push("one has not founded its cluster yet".to_owned()),
+            Ok(Claim::Granted(welcome)) => return Ok(Heard::Granted(welcome)),
+            Ok(Claim::Unknown) => bail!(
+                "the other members run a cluster that has no member at {}: add it with `etcdctl member add`, and start it with the \
+                 variables which that prints",
+                config.me().peer
+            ),
+            Ok(Claim::Offers(offer)) => drop(offers.insert(member.id, offer)),
+            Ok(Claim::Unfounded) => reasons.push(format!("{} waits to found an empty cluster", member.name())),
             Err(error) => reasons.push(format!("{error:#}")),
         }
     }
-    Err(anyhow!(reasons.join("; ")))
+    Ok(Heard::NoCluster { offers, reasons })
 }
 
 /// Waits for `signal`, or until the node was removed, on which a member of etcd ends too. Returns which it was.
