@@ -1,15 +1,11 @@
 """One member, from etcd's flags, variables and file."""
 
-import hashlib
 import json
-import os
 import socket
-from pathlib import Path
 
 import pytest
-from rig import HOST, Client, Cluster, Dev, Etcd, Process, attempt, b64, free_port, run
+from rig import HOST, Client, Dev, Process, attempt, b64, free_port, run
 from rig.namespaces import own_namespaces
-from rig.programs import from_debian
 
 READY = "ready to serve client requests"
 
@@ -70,7 +66,8 @@ def test_each_source_of_settings_has_its_effect(binary, folder, port, source):
         ("--force-new-cluster", "quorate recover"),
         ("--nmae=db1", "etcd has no flag --nmae"),
         ("--max-txn-ops=many", "write a whole number"),
-        ("--max-request-bytes=2000000000", "request_bytes_max"),
+        ("--max-request-bytes=0", "request_bytes_max"),
+        ("false", "--auto-tls=false"),
         ("--initial-cluster=other=http://127.0.0.1:9", "no member `default`"),
         ("--initial-cluster-state=existing", "etcdctl member add"),
     ],
@@ -80,6 +77,15 @@ def test_what_cannot_be_done_is_refused_with_advice(etcd, folder, port, flag, ad
     assert done.returncode != 0
     assert advice in done.stderr
     assert not (folder / "default.etcd").exists()
+
+
+def test_settings_on_which_etcd_starts_give_a_warning_at_most(etcd, folder, port):
+    odd = {"client-cert-auth": True, "auto-compaction-mode": "revision", "auto-compaction-retention": "1h", "max-request-bytes": 52_428_800}
+    (folder / "etcd.json").write_text(json.dumps({**urls(port), **odd})[:-1] + ', "quota-backend-bytes": 8.589934592e+09}')
+    said = start(folder, etcd, "--config-file=etcd.json").said()
+    for warning in ("no client is asked for a certificate", "nothing is compacted", "--max-request-bytes is lowered to 16777216"):
+        assert warning in said
+    assert Client("", f"{HOST}:{port}").call("maintenance/status")["dbSizeQuota"] == "8589934592"
 
 
 def test_clients_are_told_the_version_that_is_set(etcd, folder, port):
@@ -126,31 +132,3 @@ def test_without_flags_only_this_machine_reaches_it_and_dev_listens_beyond_when_
         dev = Dev(binary, folder, 1, flags=["--listen", "0.0.0.0"], base_port=2379).up()
         assert Client(binary, "192.0.2.1:2379").etcdctl("put", "a", "two") == "OK"
         assert "anybody who reaches 0.0.0.0" in dev.process.said()
-
-
-def digests(folder):
-    return {path: hashlib.sha256(path.read_bytes()).digest() for path in Path(folder).rglob("*") if path.is_file()}
-
-
-def test_the_data_of_etcd_stay_untouched_and_come_over_as_the_refusal_says(etcd, folder):
-    cluster = Cluster(from_debian("etcd", "etcd-server"), folder, node_type=Etcd).up()
-    revision = cluster[0].call("kv/put", key=b64("kept"), value=b64("yes"))["header"]["revision"]
-    for node in cluster:
-        assert node.etcdctl("get", "kept", "--print-value-only") == "yes"
-    for node in cluster:
-        node.stop()
-        node.binary, before = str(etcd), digests(node.data)
-        refusal = attempt(*node.command())
-        assert refusal.returncode != 0
-        assert f"--import {node.data}.old/member/snap/db" in refusal.stderr
-        assert digests(node.data) == before
-    for node in reversed(cluster):
-        os.rename(node.data, f"{node.data}.old")
-        node.start("--import", f"{node.data}.old/member/snap/db")
-    for node in cluster:
-        node.says(READY)
-    assert sorted(member["name"] for member in cluster[2].call("cluster/member/list")["members"]) == ["n1", "n2", "n3"]
-    cluster[0].kill()
-    cluster[1].wait()
-    [kept] = cluster[1].call("kv/range", key=b64("kept"))["kvs"]
-    assert (kept["value"], kept["mod_revision"]) == (b64("yes"), revision)

@@ -57,6 +57,13 @@ def test_many_keys_pass_into_and_out_of_each_kind_of_keyspace(cluster, replicati
     assert keys(node, "many/") == rows
 
 
+def test_a_value_that_is_too_long_is_refused_before_anything_is_written(node):
+    rows = [{"key": "a", "value": "short"}, {"key": "b", "value": "x" * 2_000_000}]
+    with pytest.raises(RefusedError, match="0 of 2 changes are written"):
+        node.quorate("key", "import", "-", "--yes", input=json.dumps({"keys": rows}))
+    assert keys(node, "") == []
+
+
 def test_it_reads_what_etcdctl_prints_and_says_what_is_wrong_with_a_file(node):
     put(node, "a", "one")
     put(node, "b", "")

@@ -128,7 +128,8 @@ pub struct DevArgs {
     /// other nodes. It is at most 15000, so that the ports of five nodes stay below 65536.
     #[arg(long, default_value_t = PORT, value_parser = first_port)]
     port: u16,
-    /// Listen for clients on this address, like 0.0.0.0 in a container. Without --tls, anybody who reaches it may do anything.
+    /// Listen for clients on this address, like 0.0.0.0 in a container. Without --tls, anybody who reaches it may do anything; with it,
+    /// clients must reach it as `localhost`.
     #[arg(long, value_name = "IP", conflicts_with = "jlb")]
     listen: Option<IpAddr>,
     /// How a new cluster replicates its default keyspace. Later starts keep it.
@@ -435,11 +436,17 @@ fn write_config(args: &DevArgs, home: &Home, members: &[MemberConfig], me: &Memb
             before.members.len()
         );
     }
+    let is_reachable = |ip: &IpAddr| !ip.is_unspecified() && !args.tls; // the certificate names only loopback
     let config = Config {
         cluster: format!("dev-{}", members.len()),
         node: me.id,
         data: folder.clone(),
         listen_client_urls: args.listen.map(|ip| client_urls(args, me, ip)).unwrap_or_default(),
+        advertise_client_urls: args
+            .listen
+            .filter(is_reachable)
+            .map(|ip| client_urls(args, me, ip)[..1].to_vec())
+            .unwrap_or_default(),
         insecure: args.listen.is_some(),
         client_tls: tls.as_ref().map(DevCertificates::server).unwrap_or_default(),
         gossip_keys: vec![*key],

@@ -2,6 +2,7 @@
 //!
 //! A key with a lease belongs to the process that renews it. So it is not exported, and an import neither deletes it nor takes its lease.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, Write as _};
 use std::path::PathBuf;
@@ -113,10 +114,14 @@ pub async fn export(remote: &Remote, args: &ExportArgs) -> anyhow::Result<()> {
     })
     .await?;
     writeln!(out, "{start}\n  ]\n}}")?;
-    if leased_count > 0 {
-        aside(&format!("{leased_count} keys have a lease, and are left out"));
-    }
+    tell_of_leased(leased_count);
     Ok(out.flush()?)
+}
+
+fn tell_of_leased(count: usize) {
+    if count > 0 {
+        aside(&format!("keys with a lease are left out: {count}"));
+    }
 }
 
 /// JSON may leave some control characters as they are, which a terminal would obey.
@@ -164,7 +169,10 @@ pub async fn import(remote: &Remote, args: &ImportArgs) -> anyhow::Result<()> {
             );
             confirm("Write these changes?")?;
         }
+        // If the cluster refuses a long value, nothing has been written yet.
+        changes.sort_by_key(|change| Reverse(change.after.as_ref().map(Bytes::len).filter(|len| *len > BATCH_BYTES)));
         write(remote, &changes).await?;
+        changes.sort_by(|one, other| one.key.cmp(&other.key));
     }
     let changes =
         if remote.output == Output::Json { changes.iter().map(Change::to_json).collect() } else { Vec::new() };
@@ -185,6 +193,7 @@ fn parse(text: &str) -> anyhow::Result<(Option<Bytes>, BTreeMap<Bytes, Bytes>)> 
     };
     let rows =
         file.keys.or_else(|| Some(file.kvs?.into_iter().map(of_etcdctl).collect())).context("it has no list `keys`")?;
+    tell_of_leased(rows.iter().filter(|row| !row.lease.is_null()).count());
     let mut keys = BTreeMap::new();
     for (number, row) in (1..).zip(rows).filter(|(_, row)| row.lease.is_null()) {
         let key = bytes_of(row.key, row.key_base64)?.filter(|key| !key.is_empty());

@@ -65,8 +65,9 @@ impl Given {
 
     /// Reads `--name value`, `--name=value` and bare switches, each also with one dash.
     fn add_flags(&mut self, words: &[String]) -> anyhow::Result<()> {
-        let mut words = words.iter();
+        let (mut words, of_variables) = (words.iter(), self.values.clone());
         while let Some(word) = words.next() {
+            ensure!(truth(word).is_none(), "`{word}` is no flag: a switch takes its value as in --auto-tls={word}");
             ensure!(
                 word.starts_with('-'),
                 "`{word}` is no flag. In place of etcd's `gateway` and `grpc-proxy`, there is `quorate proxy`"
@@ -80,6 +81,9 @@ impl Given {
                 None if flag.is_switch => "true",
                 None => words.next().with_context(|| format!("--{name} needs a value"))?,
             };
+            if of_variables.get(flag.name).is_some_and(|other| other != value) {
+                self.warn(format!("--{name} counts, and the variable for it is ignored"));
+            }
             self.set(flag.name, value);
         }
         Ok(())
@@ -212,6 +216,8 @@ fn text_of(value: &Value) -> Option<String> {
     match value {
         Value::Null => Some(String::new()),
         Value::String(text) => Some(text.clone()),
+        // Helm prints a large whole number like 8.589934592e+09.
+        Value::Number(number) if number.is_f64() => number.as_f64().map(|number| number.to_string()),
         Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
         Value::Array(items) => Some(items.iter().map(text_of).collect::<Option<Vec<_>>>()?.join(",")),
         Value::Object(_) => None,

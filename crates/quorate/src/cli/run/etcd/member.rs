@@ -7,7 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 use clap::ValueEnum as _;
 use quorate_node::config::{
     AuthConfig, AutoCompactionMode, Bounds, ClientPort, ClientTlsConfig, Config, Encryption, MemberConfig,
-    PeerTlsConfig, SECRET_VARIABLE, Secret,
+    PeerTlsConfig, REQUEST_BYTES_MAX, SECRET_VARIABLE, Secret, TXN_OPS_MAX,
 };
 use quorate_server::{ClusterState, EtcdMember};
 
@@ -45,6 +45,7 @@ fn config(given: &mut Given, name: String, peer: String, has_tls: Encryption) ->
     let advertised = advertise_client_urls.iter().map(|url| ClientPort::parse(url)).collect::<Result<Vec<_>, _>>();
     let advertised = advertised.map_err(anyhow::Error::msg).context("--advertise-client-urls")?;
     let client = advertised.iter().find_map(ClientPort::address).unwrap_or(&peer).to_owned();
+    let (auto_compaction_mode, auto_compaction_retention) = auto_compaction(given)?;
     Ok(Config {
         cluster: given.text("initial-cluster-token").unwrap_or("etcd-cluster").to_owned(),
         node: 1,
@@ -60,8 +61,8 @@ fn config(given: &mut Given, name: String, peer: String, has_tls: Encryption) ->
         sites: given.list("cors"),
         client_tls: client_tls(given)?,
         peer_tls: peer_tls(given, has_tls)?,
-        auto_compaction_mode: given.parsed("auto-compaction-mode", |mode| AutoCompactionMode::from_str(mode, false))?,
-        auto_compaction_retention: given.string("auto-compaction-retention"),
+        auto_compaction_mode,
+        auto_compaction_retention,
         bounds: bounds(given)?,
         auth: AuthConfig {
             token: given.string("auth-token"),
@@ -72,6 +73,18 @@ fn config(given: &mut Given, name: String, peer: String, has_tls: Encryption) ->
         members: vec![MemberConfig { id: 1, name: Some(name), client, peer }],
         ..Config::default()
     })
+}
+
+fn auto_compaction(given: &mut Given) -> anyhow::Result<(Option<AutoCompactionMode>, Option<String>)> {
+    let mode = given.parsed("auto-compaction-mode", |mode| AutoCompactionMode::from_str(mode, false))?;
+    let retention = given.string("auto-compaction-retention");
+    let is_time = |text: &str| text.parse::<u64>().is_err() && quorate_timing::duration::parse(text).is_ok();
+    if matches!(mode, Some(AutoCompactionMode::Revision)) && retention.as_deref().is_some_and(is_time) {
+        // etcd takes its nanoseconds for a number of revisions.
+        given.warn("as in etcd, nothing is compacted with the mode `revision` and a time: say `periodic`".to_owned());
+        return Ok((None, None));
+    }
+    Ok((mode, retention))
 }
 
 fn state(given: &Given) -> anyhow::Result<ClusterState> {
@@ -147,8 +160,8 @@ fn listen_peer(given: &mut Given, advertised: &str, has_tls: Encryption) -> anyh
     Ok(address.clone())
 }
 
-fn client_tls(given: &Given) -> anyhow::Result<ClientTlsConfig> {
-    Ok(ClientTlsConfig {
+fn client_tls(given: &mut Given) -> anyhow::Result<ClientTlsConfig> {
+    let settings = ClientTlsConfig {
         cert_file: given.path("cert-file"),
         key_file: given.path("key-file"),
         trusted_ca_file: given.path("trusted-ca-file"),
@@ -160,7 +173,14 @@ fn client_tls(given: &Given) -> anyhow::Result<ClientTlsConfig> {
         cipher_suites: some(given.list("cipher-suites")),
         min_version: given.string("tls-min-version"),
         max_version: given.string("tls-max-version"),
-    })
+    };
+    let has_tls = |url: &String| url.starts_with("https:") || url.starts_with("unixs:");
+    let lists = ["listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"].map(|name| given.list(name));
+    if settings.check().is_err() && !lists.iter().flatten().any(has_tls) {
+        given.warn("as in etcd, no client is asked for a certificate, since no URL begins with https://".to_owned());
+        return Ok(ClientTlsConfig::default());
+    }
+    Ok(settings)
 }
 
 /// The scheme of the member's URL decides whether there is TLS between nodes.
@@ -201,14 +221,25 @@ fn peer_tls(given: &mut Given, has_tls: Encryption) -> anyhow::Result<PeerTlsCon
     Ok(settings)
 }
 
-fn bounds(given: &Given) -> anyhow::Result<Bounds> {
+/// A limit, lowered to its bound. Manifests often name a huge one only to get it out of the way.
+fn limit(given: &mut Given, name: &str, max: u64) -> anyhow::Result<Option<u64>> {
+    let asked = given.number(name)?;
+    if asked > Some(max) {
+        given.warn(format!("--{name} is lowered to {max}, the most that a cluster takes"));
+    }
+    Ok(asked.min(Some(max)))
+}
+
+fn bounds(given: &mut Given) -> anyhow::Result<Bounds> {
     let defaults = Bounds::default();
+    let txn_ops_max = limit(given, "max-txn-ops", TXN_OPS_MAX.into())?.map(|count| count as u32);
+    let request_bytes_max = limit(given, "max-request-bytes", REQUEST_BYTES_MAX)?;
     let milliseconds = |name| anyhow::Ok(given.duration(name)?.map(|time| time.as_millis().max(1) as u64));
     Ok(Bounds {
         // In etcd, a negative quota is none.
         quota_bytes: given.number::<i64>("quota-backend-bytes")?.and_then(|bytes| bytes.try_into().ok()).unwrap_or(0),
-        txn_ops_max: given.number("max-txn-ops")?,
-        request_bytes_max: given.number("max-request-bytes")?,
+        txn_ops_max,
+        request_bytes_max,
         streams_max: given.number("max-concurrent-streams")?.and_then(NonZeroU32::new),
         progress_ms: milliseconds("watch-progress-notify-interval")?.unwrap_or(defaults.progress_ms),
         compare_ms: milliseconds("corrupt-check-time")?.unwrap_or(defaults.compare_ms),
