@@ -73,9 +73,14 @@ export type Load<T> = (signal: AbortSignal, last: T | undefined) => Promise<T>;
 
 /**
  * Calls `load` again `pauseMs` after each answer. `subject` stands for all that `load` depends on: another one starts afresh.
- * Without `load`, nothing is asked.
+ * Without `load`, nothing is asked. Another `version` asks again at once, and keeps the last answer until then.
  */
-export function usePoll<T>(subject: string, pauseMs: Pause<T>, load: Load<T> | undefined): Polled<T> {
+export function usePoll<T>(
+  subject: string,
+  pauseMs: Pause<T>,
+  load: Load<T> | undefined,
+  version?: unknown,
+): Polled<T> {
   const identity = load && subject;
   const [state, setState] = useState<Polled<T> & { identity?: string }>({});
 
@@ -97,7 +102,7 @@ export function usePoll<T>(subject: string, pauseMs: Pause<T>, load: Load<T> | u
       if (failure?.isLasting) return undefined;
       return typeof pauseMs === "number" ? pauseMs : pauseMs(failure ? undefined : value);
     }, changes);
-  }, [identity, pauseMs]);
+  }, [identity, pauseMs, version]);
 
   return state.identity === identity ? state : {};
 }

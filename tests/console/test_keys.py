@@ -179,9 +179,12 @@ def test_an_old_revision_is_restored_also_after_a_deletion(node, visit):
         put(node, "flag", "theirs")
     tab.page.evaluate(SET_HIDDEN, False)
     expect(tab.card("History").locator("details")).to_have_count(4)
-    oldest.locator("summary").click()
-    with tab.asked("Restore", oldest) as dialog:
+    with tab.asked("Restore", oldest, refusal="has changed since") as dialog:
         expect(dialog.locator("del, ins")).to_have_text(["theirs", "good"])
+        put(node, "flag", "newer")
+        expect(tab.card("History").locator("details")).to_have_count(5)
+    with tab.asked("Restore", oldest) as dialog:
+        expect(dialog.locator("del, ins")).to_have_text(["newer", "good"])
     assert stored(node, "flag") == [b"good"]
 
 

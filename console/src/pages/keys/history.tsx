@@ -22,8 +22,8 @@ export function KeyHistory(props: Props) {
   const { name, now } = props;
   const pages = usePages(historyPath(name));
   const isDots = name === "." || name === ".."; // browsers resolve these in a path, however they are encoded
-  const subject = pages.trail.length > 0 ? pages.path : `${pages.path} ${now?.revision}`;
-  const polled = usePoll(subject, 30_000, isDots ? undefined : (signal) => loadHistory(pages.path, signal));
+  const load = (signal: AbortSignal) => loadHistory(pages.path, signal);
+  const polled = usePoll(pages.path, 30_000, isDots ? undefined : load, pages.trail.length === 0 && now?.revision);
   if (isDots) return null;
   return (
     <Card title="History">
