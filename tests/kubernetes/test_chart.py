@@ -85,6 +85,9 @@ def writing(kubernetes, prefixes):
 def test_the_chart_passes_lint_and_refuses_wrong_values(folder):
     for values in ([], EVERYTHING):
         assert "0 chart(s) failed" in helm(folder, "lint", "--strict", CHART, *(f"--set={value}" for value in values))
+    made = helm(folder, "template", CHART, "--set=image.tag=20260101,service.type=NodePort,service.nodePort=32379")
+    assert ":20260101" in made
+    assert "nodePort: 32379" in made
     wrong = [("nodes.replicas=2", "minimum"), ("replicas=5", "replicas"), ("restoreFrom=old", "backup.claim"), ("tls.serverSecret=a", "both")]
     for value, why in [*wrong, ("nodes.storage.size=50GB", "size"), ("backup.interval=daily", "interval"), ("image.pullSecrets={mine}", "pullSecrets")]:
         with pytest.raises(RefusedError, match=why):

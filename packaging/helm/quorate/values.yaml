@@ -36,6 +36,8 @@ podSecurityContext: {}
 # The Services for clients. Put their outside names into `tls.hosts`.
 service:
   type: ClusterIP
+  # For the type NodePort; 0 lets Kubernetes choose.
+  nodePort: 0
   annotations: {}
 
 # With it, only nodes reach the port for nodes.

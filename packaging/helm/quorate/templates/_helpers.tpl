@@ -68,7 +68,7 @@ imagePullSecrets: {{ toJson . }}
 
 {{- define "quorate.container" -}}
 {{- $image := .Values.image -}}
-{{- $version := ternary (printf ":%s" ($image.tag | default .Chart.AppVersion)) (printf "@%s" $image.digest) (empty $image.digest) -}}
+{{- $version := ternary (printf ":%v" (ternary (int64 $image.tag) $image.tag (kindIs "float64" $image.tag) | default .Chart.AppVersion)) (printf "@%s" $image.digest) (empty $image.digest) -}}
 image: {{ print $image.repository $version | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext:

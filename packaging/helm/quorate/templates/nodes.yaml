@@ -37,7 +37,11 @@ spec:
   type: {{ ($.Values.service).type | default "ClusterIP" }}
   selector: {{ toJson $selector }}
   ports:
-    - { name: clients, port: 2379 }
+    - name: clients
+      port: 2379
+      {{- if and ($.Values.service).nodePort (not $set.suffix) }}
+      nodePort: {{ int $.Values.service.nodePort }}
+      {{- end }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
