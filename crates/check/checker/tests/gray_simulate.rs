@@ -214,7 +214,12 @@ const THIN: Ailment = Ailment::AllLinks(Flaw::Thin { bytes_per_second: 125_000 }
 fn a_rule_without_which_an_election_is_late_is_found() {
     let electing = |system| Code { system, ..TODAY };
     for (name, ailment, from, code) in [
-        ("HeedsUnreached", Ailment::AllLinks(Flaw::Cut), 43, electing(|it| it.breaking(log::Mutant::HeedsUnreached))),
+        (
+            "HeedsUnreached",
+            Ailment::AllLinks(Flaw::Cut),
+            2_819,
+            electing(|it| it.breaking(log::Mutant::HeedsUnreached)),
+        ),
         ("ForgetsCall", Ailment::FullDisk, 52, electing(|it| it.breaking(log::Mutant::ForgetsCall))),
         ("HurriesPastCandidate", THIN, 135, electing(|it| it.breaking(log::Mutant::HurriesPastCandidate))),
     ] {
