@@ -15,6 +15,6 @@ fi
 status=0
 "$VENV/bin/ruff" check --no-cache . || status=1
 "$VENV/bin/mypy" --strict --cache-dir "$VENV/mypy" clients/python || status=1
-"$VENV/bin/mypy" --strict --cache-dir "$VENV/mypy-ci" .ci/*.py || status=1
+"$VENV/bin/mypy" --strict --cache-dir "$VENV/mypy-ci" .ci/*.py packaging/build_site.py || status=1
 python3 clients/python/tests || status=1
 exit $status
