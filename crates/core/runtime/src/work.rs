@@ -97,7 +97,8 @@ impl Loops {
 
 /// Returns also whether the thread is at work. Source: proc_pid_status(5) and proc_pid_stat(5).
 fn look(thread: &Path, last: Option<Look>, now: Instant) -> Option<(Look, bool)> {
-    let (status, stat) = (read_to_string(thread.join("status")).ok()?, read_to_string(thread.join("stat")).ok()?);
+    let status = read_to_string(thread.join("status")).ok()?;
+    let stat = read_to_string(thread.join("stat")).ok()?;
     let number = |text: &str| text.trim().parse::<u64>().ok().map(|number| number as u32);
     let wait_count = number(status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?)?;
     let fields = Vec::from_iter(stat.rsplit_once(") ")?.1.split(' '));
