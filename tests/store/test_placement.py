@@ -225,7 +225,7 @@ def test_a_keyspace_stays_awake_when_it_leaves_the_only_node_that_has_clients(bi
     for name in names:
         first.quorate("keyspace", "create", name, "--prefix", f"{name}/", "--on", "1,2,3")
         first.insist("put", f"{name}/first", 1)
-    starts = lambda: [re.findall(r"\(configuration \d+\) keyspace=(?:one|two)", node.said()) for node in cluster[1:]]
+    starts = lambda: [re.findall(r"\(version \d+ of its members\) keyspace=(?:one|two)", node.said()) for node in cluster[1:]]
     with writers(first, names):
         time.sleep(7)  # the other nodes report them as idle
         before = starts()

@@ -1,4 +1,4 @@
-//! What atomic registers cost, counted: the figures of `docs/reference/figures.md`.
+//! What atomic registers cost, counted: the figures of `docs/internals/message-costs.md`.
 //!
 //! | operation at a node with a storage, on n storages | between nodes | delays | durable writes |
 //! |---|---|---|---|

@@ -1,4 +1,4 @@
-//! What a put and a read on a chain cost, counted: the figures of `docs/reference/figures.md`.
+//! What a put and a read on a chain cost, counted: the figures of `docs/internals/message-costs.md`.
 //!
 //! | operation, on n members | between nodes | delays | durable writes | in sequence |
 //! |-------------------------|---------------|--------|----------------|-------------|

@@ -1,4 +1,4 @@
-//! What consensus costs, counted: the figures of `docs/reference/figures.md`.
+//! What consensus costs, counted: the figures of `docs/internals/message-costs.md`.
 //!
 //! | operation, on n members | between nodes | delays | durable writes | in sequence |
 //! |-------------------------|---------------|--------|----------------|-------------|

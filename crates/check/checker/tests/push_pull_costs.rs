@@ -1,4 +1,4 @@
-//! What the gossip store costs, counted: the figures of `docs/reference/figures.md`.
+//! What the gossip store costs, counted: the figures of `docs/internals/message-costs.md`.
 //!
 //! | what | messages between nodes | delays before the answer | durable writes |
 //! |---|---|---|---|

@@ -1,5 +1,5 @@
-//! The runtime runs processes with real sockets, a real disk and real clocks. It is the only part of Quorate that does input and output,
-//! and it takes no decisions of its own.
+//! The runtime runs processes with real sockets, a real disk and real clocks. It does their input and output, and takes no
+//! decisions of its own.
 //!
 //! The layers of rooms, highest first:
 //!

@@ -57,7 +57,7 @@ impl Import {
             }
         };
         let rank = |id: u32, offer: &Offer| (offer.index, Reverse(id));
-        for member in config.members.iter().filter(|member| member.id != config.node) {
+        for member in config.others() {
             let name = member.name();
             return Ok(Err(match offers.get(&member.id) {
                 None => format!("{name} imports, or is not started with --import yet ({})", reasons.join("; ")),

@@ -249,11 +249,8 @@ fn refuse_data_of_etcd(data: &Path) -> anyhow::Result<()> {
 /// Asks all other members, until one runs a cluster.
 async fn claim(config: &Config) -> anyhow::Result<Heard> {
     let security = &security_of(config)?;
-    let asked = config
-        .members
-        .iter()
-        .filter(|member| member.id != config.node)
-        .map(async |member| (member, bootstrap::ask_to_claim(config, security, &member.peer).await));
+    let asked =
+        config.others().map(async |member| (member, bootstrap::ask_to_claim(config, security, &member.peer).await));
     let (mut answers, mut offers, mut reasons) = (asked.collect::<FuturesUnordered<_>>(), BTreeMap::new(), Vec::new());
     while let Some((member, answer)) = answers.next().await {
         match answer {

@@ -30,6 +30,9 @@
 //! *Why this engine.* Measured with 1,000,000 entries of 64 + 256 bytes, in checkpoints of 100,000: sorted runs into fjall 3 take 1.8 us of
 //! CPU for an entry and 273 MB of disk; transactions of sorted inserts into redb 4 take 10.6 us and 866 MB. A random read from disk takes
 //! 9.6 us with fjall and 6.4 us with redb, but redb does not verify the pages that it reads.
+//!
+//! Rejected: the engine's own separation of large values. It reads them under the lock that its writer holds during a sync, so a read could
+//! stop the renewal of leases. And earlier releases cannot open such files.
 
 mod disk_space;
 mod early_sync;

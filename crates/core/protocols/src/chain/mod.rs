@@ -36,7 +36,8 @@
 //! 4. Only a *read* can be stale, at a node that does not know that it was removed. Leases prevent that.
 //!
 //! See `node/configure`, `node/resume`, `node/copy` and `node/lease`. Rejected: admitting a joiner that still lacks committed entries, because the members
-//! that have them could leave next.
+//! that have them could leave next. Also rejected: acknowledgements straight to and from the tail, which save a lone client a tenth of its
+//! latency, but give the explorer 13 times as many states.
 //!
 //! Source: van Renesse and Schneider, "Chain Replication", OSDI 2004; Terrace and Freedman, "Object Storage on CRAQ", USENIX ATC 2009
 //! (reads anywhere); Lee et al., "RIFL", SOSP 2015 (exactly once).

@@ -191,9 +191,9 @@ impl<M> Target<'_, M> {
         // Other keyspaces than the default one have links only while they are used, so their links come and go all the time.
         let is_noteworthy = shard == 0 && lane != Lane::Mesh;
         match (is_noteworthy, route) {
-            (true, Route::Direct) => tracing::info!(node = node.0, ?lane, "link up"),
-            (true, Route::Via(relay)) => tracing::info!(node = node.0, ?lane, through = relay.0, "link up"),
-            (false, _) => tracing::debug!(node = node.0, shard, ?lane, ?route, "link up"),
+            (true, Route::Direct) => tracing::info!(node = node.0, carries = ?lane, "link up"),
+            (true, Route::Via(relay)) => tracing::info!(node = node.0, carries = ?lane, through = relay.0, "link up"),
+            (false, _) => tracing::debug!(node = node.0, shard, carries = ?lane, ?route, "link up"),
         }
         let (mut renewed, mut rerouted) = (None, None);
         let replaced = async {
@@ -210,9 +210,9 @@ impl<M> Target<'_, M> {
         };
         self.common.report_link_change(self.to, queue, false);
         if is_noteworthy {
-            tracing::info!(node = node.0, ?lane, reason = %ended, "link down");
+            tracing::info!(node = node.0, carries = ?lane, reason = %ended, "link down");
         } else {
-            tracing::debug!(node = node.0, shard, ?lane, reason = %ended, "link down");
+            tracing::debug!(node = node.0, shard, carries = ?lane, reason = %ended, "link down");
         }
         rerouted.or(renewed)
     }

@@ -3,6 +3,8 @@
 //!
 //! This also detects a full disk early. When the next segment cannot be prepared, the log can still fill its current segment, and the host
 //! refuses new work before any write fails.
+//!
+//! Rejected: leaving out the zeros while syncs are large. That fills a store 1.4 times as fast, but small syncs then take twice as long.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};

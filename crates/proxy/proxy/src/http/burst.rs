@@ -5,7 +5,7 @@
 //! A task that is alone goes on at once.
 //!
 //! Rejected: tokio's `yield_now`, which asks the kernel for new events first. Also rejected: bursts towards clients of HTTP/2,
-//! where the further poll costs more than it saves once there are a thousand connections.
+//! where the further poll costs more than it saves once there are a thousand connections. Deferring the writes below our code saves no more.
 
 use std::task::{Context, Poll};
 

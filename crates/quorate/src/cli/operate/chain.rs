@@ -312,8 +312,8 @@ fn chain_lines(name: &str, chain: &ChainReport) -> Vec<Line> {
     let decider = chain.swami.map_or_else(|| "nobody".to_owned(), |node| format!("node {node}"));
     let count = chain.admitted().count();
     let title = format!(
-        "chain of keyspace {name}: {count} of {wanted} members, configuration {prefix_len}; {decider} decides on members; \
-         least copies: {least_copies}"
+        "chain of keyspace {name}: {count} of {wanted} members, version {prefix_len} of their list; \
+         {decider} decides on members; disks that a write needs: {least_copies}"
     );
     let mut lines = vec![title.into()];
     let lacking = (chain.wanted as usize).saturating_sub(chain.members.len());
@@ -336,7 +336,7 @@ fn member_table(members: &[MemberReport]) -> Vec<Line> {
         right("node"),
         left("place"),
         left("client"),
-        right("config"),
+        right("version"),
         right("committed"),
         right("lag"),
         right("lease"),
@@ -389,7 +389,7 @@ fn why_writes_wait(chain: &ChainReport) -> Option<&'static str> {
 fn shortage(chain: &ChainReport) -> Option<&'static str> {
     match chain.condition {
         Condition::Growing => {
-            Some("The chain is short: it still grows, and writes are on fewer disks than its least copies")
+            Some("The chain is short: it still grows, and writes are on fewer disks than they should be")
         }
         Condition::NoSpareCopy => Some(
             "The chain is short, and has no copy to spare: if another member fails, writes wait until it is back or replaced",

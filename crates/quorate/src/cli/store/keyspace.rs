@@ -93,7 +93,7 @@ pub struct CreateArgs {
     /// What its keys begin with.
     #[arg(long)]
     prefix: String,
-    /// `chain`: works while one of its nodes and most nodes of the cluster run. `consensus`: works while a majority of its nodes runs.
+    /// `chain`: works while half of its nodes and most nodes of the cluster run. `consensus`: works while a majority of its nodes runs.
     /// `quorum`: the same, never pauses, and can only get, put and delete. `gossip`: always answers, and nodes agree later. `local`: on one
     /// node, and gone with its disk.
     #[arg(long, default_value = "chain", value_parser = ["chain", "consensus", "quorum", "gossip", "local"])]

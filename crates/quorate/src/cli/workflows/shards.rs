@@ -41,6 +41,7 @@ fn lines(ShardList { shards, spare_nodes }: &ShardList) -> Vec<Line> {
         table.row(&[&shard.name, &head, &joined(&shard.nodes), &shard.running]);
     }
     let mut lines = table.lines();
+    lines.push("each shard stores a part of the executions on its nodes, and its head runs them".into());
     if !spare_nodes.is_empty() {
         lines.push(format!("nodes that head no shard: {}", joined(spare_nodes)).into());
     }

@@ -117,7 +117,7 @@ pub struct Config {
     /// `secret`, or certificates, for [TLS between nodes](settings.md#tls-between-nodes); read again on SIGHUP. Default: no TLS.
     #[serde(default, skip_serializing_if = "is_default")]
     pub peer_tls: PeerTlsConfig,
-    /// Holds the cluster's [feature level](../operate/cluster.md#feature-levels). With 14, the previous release can be started again. Default:
+    /// Holds the cluster's [feature level](../operate/upgrade.md#feature-levels). With 14, the previous release can be started again. Default:
     /// the newest.
     pub feature_level_max: Option<u32>,
     /// What the retention of old versions counts; by default time.
@@ -288,7 +288,7 @@ impl Config {
     }
 
     /// All members but this node.
-    pub(crate) fn others(&self) -> impl Iterator<Item = &MemberConfig> {
+    pub fn others(&self) -> impl Iterator<Item = &MemberConfig> {
         self.members.iter().filter(|member| member.id != self.node)
     }
 

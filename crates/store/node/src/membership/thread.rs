@@ -202,8 +202,7 @@ impl Gossip {
         self.known_nodes.learn(fact, now);
         let standing = Standing::from(&fact.standing);
         if before != Some((standing, fact.incarnation.epoch)) && fact.node != self.me {
-            let Fact { node, incarnation, .. } = fact;
-            tracing::info!("node {} is {} now (incarnation {incarnation:?})", node.0, standing.name());
+            tracing::info!("node {} is {} now (epoch {})", fact.node.0, standing.name(), fact.incarnation.epoch);
         }
         if let Some(profile) = fact.profile()
             && fact.node != self.me

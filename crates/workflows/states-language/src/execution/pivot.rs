@@ -75,7 +75,10 @@ impl Run<'_, '_> {
             Some(Kind::Fail { .. }) => "It has reached a Fail state, so do its later steps by hand, and skip",
             _ => "A redrive goes on, and a skip ends it",
         };
-        self.park(id, format!("The saga is past its pivot and cannot be undone, but {what}. {next}."));
+        self.park(
+            id,
+            format!("The saga is past its pivot, the step after which nothing is undone, but {what}. {next}."),
+        );
     }
 
     /// Drops the compensation with the branch `id`, and continues the halted branches after this event.

@@ -4,7 +4,7 @@
 //! are two kinds of refusal. One comes from the place that remembers operation ids, and covers all requests with that id. The other comes
 //! from something in front of that place, and covers only this request.
 //!
-//! [`TABLE`] has the rule for every kind of task, and `docs/workflows/compensation.md` repeats it. The first row that matches counts, and what no
+//! [`TABLE`] has the rule for every kind of task. The first row that matches counts, and what no
 //! row matches is unknown. So is a timeout, and every failure with [`CallFailure::is_unknown`], by which the code that made the call says
 //! that it has seen more than the error's name tells. A new kind of task adds a [`Callee`] and its rows.
 //!

@@ -105,9 +105,8 @@ pub(super) async fn join(remote: &Remote, args: JoinArgs) -> anyhow::Result<()> 
     }
     say!("node {} of cluster {} is registered. Start it:", welcome.node, welcome.cluster);
     say!("  quorate serve --config {}", path.display());
-    say!(
-        "If other nodes have [client_tls], [auth], [backup] or [workflows], add those sections first: they are not copied."
-    );
+    let tls = if config.client_tls.is_enabled() { "" } else { "[client_tls], " };
+    say!("If other nodes have {tls}[auth], [backup] or [workflows], add those sections first: they are not copied.");
     if !welcome.has_settings {
         say!(
             "Below feature level 5, also copy [bounds], [keyspace] and `auto_compaction_*`: as the head, it follows its own file."

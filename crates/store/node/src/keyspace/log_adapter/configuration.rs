@@ -25,7 +25,7 @@ impl ReportedConfiguration {
         let colon = if changes.is_empty() { "" } else { ": " };
         tracing::info!(
             keyspace = %replica.options.name,
-            "chain {members} (configuration {prefix_len}){colon}{changes}"
+            "chain {members} (version {prefix_len} of its members){colon}{changes}"
         );
     }
 }

@@ -139,8 +139,10 @@ impl Run<'_, '_> {
         if task.is_pivot && task.is_at_most_once {
             self.compensation().current = Some((purpose, index));
             let name = &self.execution.ledger[index].name;
-            return self
-                .park(id, format!("Whether the pivot '{name}' took effect is unknown. A redrive sends it again."));
+            return self.park(
+                id,
+                format!("Whether '{name}', which cannot be undone, took effect is unknown. A redrive sends it again."),
+            );
         }
         self.take_up(id, purpose, index);
     }
