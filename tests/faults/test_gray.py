@@ -59,6 +59,18 @@ def test_a_node_without_a_keyspace_turns_away_from_the_member_whose_disk_hangs(b
         watch.says("during")
 
 
+def test_a_node_answers_while_it_waits_to_save_a_decision(binary, folder):
+    """Only node 1 votes, so a decision costs the ill node nothing but the syncs of the file in which it notes the decision."""
+    cluster, syncs = Cluster(binary, folder, 3, settings="system = [1]\nbounds.failover_min_ms = 2000"), Syncs(folder / "syncs")
+    asked, _, ill = cluster
+    ill.prefix += syncs.prefix
+    cluster.up()
+    with syncs.hanging():
+        asked.quorate("settings", "set", "quota_bytes", "3GiB")
+        until("it has begun to save", (ill.data / "keyspaces.state.new").exists)
+        assert ill.request("GET /version", timeout=HANGING_PAUSE_S_MAX).status == 200
+
+
 @pytest.mark.parametrize("kind", ["consensus", "quorum"])
 def test_a_disk_is_full_for_all_keyspaces_when_one_finds_it_so(binary, folder, kind):
     """No chain is written to, so none needs room."""

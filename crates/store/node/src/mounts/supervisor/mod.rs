@@ -2,11 +2,13 @@
 //! keyspaces that are deleted or have moved to other nodes.
 //!
 //! It writes the last decisions to a file. So a node that restarts while no other node answers knows which keyspace holds which keys.
+//! The supervisor shares its thread with the loop that renews leases, so each of its syncs runs on another one.
 
 mod sleep;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,6 +20,7 @@ use quorate_control::swami::{self, State};
 use quorate_model::NodeId;
 use quorate_runtime::net::Exchange;
 use tokio::sync::watch;
+use tokio::task::spawn_blocking;
 use tokio::time::MissedTickBehavior;
 
 use super::instance::{KeyspaceInstance, NodeContext};
@@ -37,7 +40,7 @@ pub struct KeyspaceSupervisor {
     /// Whether the folders were searched for deleted keyspaces.
     has_searched: bool,
     /// The decisions that the file has.
-    written: Option<State>,
+    written: Option<Arc<State>>,
     /// The revision of the last decisions. A node that restarts may first receive older ones.
     revision: u64,
     /// Keyspaces that this node is no member of, and has nothing of.
@@ -117,7 +120,7 @@ impl KeyspaceSupervisor {
         };
         let state = Arc::clone(&supervisor.context.directory.borrow().state);
         if state.revision > 0 {
-            supervisor.written = Some(State::clone(&state));
+            supervisor.written = Some(Arc::clone(&state));
             supervisor.follow(&state);
         } // else the node starts for the first time, and receives the decisions later
         (supervisor, seen)
@@ -145,55 +148,72 @@ impl KeyspaceSupervisor {
                 () = &mut handovers => break, // the node stops
                 () = &mut idle_reports => break, // the node stops
                 () = &mut weight_reports => break, // the node stops
-                () = known.wake_signal.notified() => self.wake_wanted(),
-                Ok(number) = unserved.recv() => self.on_unserved_link(number),
-                _ = ticks.tick() => self.update_sleeping(),
+                () = known.wake_signal.notified() => self.wake_wanted().await,
+                Ok(number) = unserved.recv() => self.on_unserved_link(number).await,
+                _ = ticks.tick() => self.update_sleeping().await,
                 changed = directory.changed() => {
                     if changed.is_err() {
                         break; // the node stops
                     }
                     let state = Arc::clone(&directory.borrow_and_update().state);
-                    if state.revision > 0 {
-                        self.follow(&state);
+                    if state.revision >= self.revision.max(1) {
+                        self.on_decisions(&state).await;
                     }
                 }
             }
         }
         let running = std::mem::take(&mut self.running);
         running.values().for_each(Running::stop);
-        let joining = tokio::task::spawn_blocking(|| running.into_values().for_each(Running::join));
+        let joining = spawn_blocking(|| running.into_values().for_each(Running::join));
         if joining.await.is_err() {
             tracing::error!("the loops of keyspaces could not be waited for");
         }
     }
 
-    /// Starts and ends loops so that they match the decisions.
-    fn follow(&mut self, state: &State) {
-        if state.revision < self.revision {
-            return;
-        }
-        self.revision = state.revision;
+    /// Puts the decisions on disk, and then follows them.
+    async fn on_decisions(&mut self, state: &Arc<State>) {
         let me = self.context.config.node_id();
         // The mark is written before the node forgets that it had the keyspace. Until it can be written, the loop continues to run.
         let has_moved = |number: &u32| !state.has_part(*number, me) && !state.was_deleted(*number);
-        let left: Vec<_> = self.running.keys().copied().filter(has_moved).filter(|it| self.mark(*it, LEFT)).collect();
-        let is_written = |written: &State| {
+        let mut left = Vec::new();
+        for number in self.running.keys().copied().filter(has_moved) {
+            if self.mark(number, LEFT).await {
+                left.push(number);
+            }
+        }
+        self.write(state).await;
+        for number in left {
+            self.end_moved(number);
+        }
+        self.follow(state);
+        self.remove_moved(state).await;
+    }
+
+    /// Writes the decisions to the file, if a start would need something of them that the file lacks.
+    async fn write(&mut self, state: &Arc<State>) {
+        let is_written = |written: &Arc<State>| {
             (&written.nodes, &written.keyspaces, written.level, &written.settings)
                 == (&state.nodes, &state.keyspaces, state.level, &state.settings)
         };
-        if !self.written.as_ref().is_some_and(is_written) {
-            match known_cluster::write(&self.context.config.data, state) {
-                Ok(()) => self.written = Some(State::clone(state)),
-                // The next decision repeats this.
-                Err(error) => tracing::warn!("cannot write {}: {error}", known_cluster::FILE),
-            }
+        if self.written.as_ref().is_some_and(is_written) {
+            return;
         }
+        let (data, decisions) = (self.context.config.data.clone(), Arc::clone(state));
+        match on_other_thread(move || known_cluster::write(&data, &decisions)).await {
+            Ok(()) => self.written = Some(Arc::clone(state)),
+            // The next decision repeats this.
+            Err(error) => tracing::warn!("cannot write {}: {error}", known_cluster::FILE),
+        }
+    }
+
+    /// Starts and ends loops so that they match the decisions.
+    fn follow(&mut self, state: &State) {
+        self.revision = state.revision;
+        let me = self.context.config.node_id();
         if !std::mem::replace(&mut self.has_searched, true) {
             self.remove_deleted(state);
             self.find_sleeping_with_work(state);
         }
-        left.into_iter().for_each(|number| self.end_moved(number));
-        self.remove_moved(state);
         self.schedules.retain(|number, _| state.has_part(*number, me));
         for (number, keyspace) in &state.keyspaces {
             let metrics = self.mount(*number, keyspace);
@@ -242,8 +262,9 @@ impl KeyspaceSupervisor {
     }
 
     /// Records beside its folder that a keyspace is [`LEFT`] or awake. Returns whether that is on disk.
-    fn mark(&self, number: u32, what: &str) -> bool {
-        let marked = File::create(self.context.folder(number).with_extension(what)).and_then(|file| file.sync_all());
+    async fn mark(&self, number: u32, what: &str) -> bool {
+        let path = self.context.folder(number).with_extension(what);
+        let marked = on_other_thread(move || File::create(path)?.sync_all()).await;
         if let Err(error) = &marked {
             tracing::warn!("cannot note beside its folder that keyspace {number} is {what}: {error}");
         }
@@ -314,6 +335,10 @@ impl KeyspaceSupervisor {
             }
         }
     }
+}
+
+async fn on_other_thread(write: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<()> {
+    spawn_blocking(write).await?
 }
 
 /// Lets the thread that does the remaining work for a keyspace end its loop at once, and waits for the thread.

@@ -85,14 +85,14 @@ impl KeyspaceSupervisor {
     /// Wakes a sleeping keyspace that a client uses. This node starts its loop at once, and the other nodes do when the cluster has decided
     /// it. By then this node may have restarted, and other nodes may need what was written here. So a file records that the keyspace is
     /// awake.
-    fn wake(&mut self, number: u32) {
+    async fn wake(&mut self, number: u32) {
         let state = Arc::clone(&self.context.directory.borrow().state);
         if !state.sleeps(number) || self.running.contains_key(&number) {
             return;
         }
         self.context.system.submit_to_system(Request::Command(Command::Wake([number].into())));
         let Some(keyspace) = state.keyspaces.get(&number) else { return };
-        if state.has_part(number, self.context.config.node_id()) && self.mark(number, AWAKE) {
+        if state.has_part(number, self.context.config.node_id()) && self.mark(number, AWAKE).await {
             tracing::info!(
                 keyspace = keyspace.called(),
                 "the keyspace wakes from its sleep; its requests wait until it serves"
@@ -104,7 +104,7 @@ impl KeyspaceSupervisor {
     }
 
     /// Ends the loops of sleeping keyspaces, and repeats to the cluster which ones were woken here, until the cluster has decided it.
-    pub(super) fn update_sleeping(&mut self) {
+    pub(super) async fn update_sleeping(&mut self) {
         let state = Arc::clone(&self.context.directory.borrow().state);
         self.take_over_uses(&state);
         let asleep =
@@ -122,7 +122,7 @@ impl KeyspaceSupervisor {
         }
         for _ in self.woken.len()..WOKEN_AT_ONCE {
             let Some(number) = self.due.pop_first() else { break };
-            self.wake(number);
+            self.wake(number).await;
         }
     }
 
@@ -139,21 +139,21 @@ impl KeyspaceSupervisor {
 
     /// Another node's loop of a keyspace that sleeps here tries to connect. So the keyspace is awake there, and this node may be the last
     /// to learn it. Shortly after the keyspace went to sleep this means nothing, because the other node may be about to end its loop, too.
-    pub(super) fn on_unserved_link(&mut self, number: u32) {
+    pub(super) async fn on_unserved_link(&mut self, number: u32) {
         if self.slept.get(&number).is_none_or(|since| since.elapsed() > SETTLED_WITHIN) {
-            self.wake(number);
+            self.wake(number).await;
         }
     }
 
     /// Wakes all sleeping keyspaces that clients have asked for.
-    pub(super) fn wake_wanted(&mut self) {
+    pub(super) async fn wake_wanted(&mut self) {
         for number in self.context.known.take_woken() {
-            self.wake(number);
+            self.wake(number).await;
         }
     }
 
     /// Removes the folders of keyspaces that moved to other nodes while they slept here, or while this node was down.
-    pub(super) fn remove_moved(&mut self, state: &State) {
+    pub(super) async fn remove_moved(&mut self, state: &State) {
         let me = self.context.config.node_id();
         for number in state.keyspaces.keys().copied() {
             if state.has_part(number, me) {
@@ -163,7 +163,7 @@ impl KeyspaceSupervisor {
             let is_idle = || !self.running.contains_key(&number) && !self.leaving.contains_key(&number);
             if !self.absent.contains(&number) && is_idle() {
                 let folder = self.context.folder(number);
-                if !folder.exists() || self.mark(number, LEFT) {
+                if !folder.exists() || self.mark(number, LEFT).await {
                     self.absent.insert(number); // else the next decision repeats this
                 }
                 if folder.exists() {
