@@ -1,10 +1,14 @@
 """`--max-txn-ops` and `--max-request-bytes` at their bounds."""
 
 import base64
+import os
 import random
+import time
+from pathlib import Path
 
 import pytest
 from rig import Cluster, Etcd, attempt, b64, until
+from rig.disks import Syncs
 from rig.programs import from_debian
 
 OPS_MAX, BYTES_MAX = 10_240, 16 << 20
@@ -15,10 +19,11 @@ def puts(prefix, count, value=b"x"):
     return [{"request_put": {"key": b64(f"{prefix}{number}"), "value": b64(value)}} for number in range(count)]
 
 
-def raised(binary, folder, replication):
+def raised(binary, folder, replication, first_prefix=()):
     """Three members and a spare, at which the limits count."""
     settings = f'chain = [1, 2, 3]\nsystem = [1, 2, 3]\ndefault_keyspace = "{replication}"'
     cluster = Cluster(binary, folder, 4, settings=settings, flags=RAISED)
+    cluster[0].prefix += first_prefix
     for node in cluster:
         node.found()
     until("the limits count", lambda: cluster[3].request("POST /v3/kv/txn", {"success": puts("first", 200)}).status == 200)
@@ -27,6 +32,21 @@ def raised(binary, folder, replication):
 
 def term(node):
     return node.call("maintenance/status")["raftTerm"]
+
+
+def until_written(cluster):
+    """The nodes share one disk. If that is slow, a request would time out behind what they still write for the earlier ones."""
+
+    def written_bytes():
+        return sum(int(Path(f"/proc/{node.pid}/io").read_text().split("write_bytes:")[1].split()[0]) for node in cluster)
+
+    def is_at_rest():
+        before = written_bytes()
+        os.sync()
+        time.sleep(0.2)
+        return written_bytes() - before < 1 << 20
+
+    until("the disk is at rest", is_at_rest)
 
 
 @pytest.mark.quiet
@@ -62,9 +82,10 @@ def test_the_largest_values_evict_no_member(binary, folder, replication):
 @pytest.mark.quiet
 @pytest.mark.parametrize("replication", ["chain", "consensus"])
 def test_the_longest_transactions_beside_the_largest_value_evict_no_member(binary, folder, replication):
-    first, _, last, spare = raised(binary, folder, replication)
+    first, _, last, spare = cluster = raised(binary, folder, replication)
     before, value = term(last), random.Random(1).randbytes(BYTES_MAX - 1024)
     for node in (first, last, spare):
+        until_written(cluster)
         node.call("kv/put", key=b64("large"), value=b64(value))
         absent = [{"key": b64(f"{node.number}/{number}"), "target": "CREATE"} for number in range(OPS_MAX)]
         assert node.call("kv/txn", compare=absent, success=puts(f"{node.number}/", OPS_MAX, value[:1500]))["succeeded"]
@@ -72,6 +93,16 @@ def test_the_longest_transactions_beside_the_largest_value_evict_no_member(binar
     spare.kill()  # or it could take the place of the member that restarts
     last.restart()
     assert base64.b64decode(last.call("kv/range", key=b64("large"))["kvs"][0]["value"]) == value
+
+
+@pytest.mark.quiet
+def test_a_disk_that_needs_over_a_second_for_the_largest_value_keeps_its_place(binary, folder):
+    syncs = Syncs(folder / "syncs")
+    first, _, last, _ = raised(binary, folder, "chain", syncs.prefix)
+    before, request = term(last), {"key": b64("large"), "value": b64(bytes(BYTES_MAX - 1024))}
+    with syncs.slow(1.2):
+        first.call("kv/put", **request)
+    assert term(last) == before
 
 
 def test_a_lowered_limit_counts_keys_and_values_in_each_api(binary, folder):

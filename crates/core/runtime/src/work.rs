@@ -3,6 +3,9 @@
 //! A loop is at work if its thread runs or waits for a processor, or has woken often since the last look, as one does that reads many keys
 //! from a sound disk. A thread that waits for one slow read or for a lock is neither, and its silence counts. So does that of one which
 //! hardly ever gets the processor: the other members, which have the same work, would be done long before it.
+//!
+//! A large write keeps the disk busy beyond its own sync: the log prepares new segments, and the store writes the same bytes twice more.
+//! Until a slow disk can have done all that, no sync and no wait of any loop counts against the node.
 
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
@@ -11,6 +14,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use quorate_model::Instant;
+
+use crate::clock;
 
 /// A shorter batch delays no renewal of a lease by much.
 const LONG_BATCH: Duration = Duration::from_millis(20);
@@ -23,6 +28,10 @@ const WAIT_MAX: Duration = Duration::from_millis(2);
 /// A thread starves if it has got less than one tick of processor time, which is 10 ms, in each such time. The first few do not count.
 const TICK_WITHIN: Duration = Duration::from_millis(100);
 const FREE_TICKS: u32 = 4;
+/// A longer record is a large write. Requests within etcd's default limit make shorter ones, however many there are.
+const LARGE_WRITE_BYTES: usize = 4 << 20;
+/// The pace that is granted to a large write. With all that follows from it, the disk has to write 16 MiB a second.
+const WRITTEN_BYTES_PER_MILLI: usize = 4 << 10;
 
 /// What a loop shows of itself.
 pub(crate) struct Pulse {
@@ -33,22 +42,33 @@ pub(crate) struct Pulse {
     began: AtomicU64,
     /// Whether it was at work at the last look during this batch.
     is_working: AtomicBool,
+    /// Until when the large writes of all loops may keep the disk busy.
+    writes_until: Arc<AtomicU64>,
+    /// The last such time that this loop has been excused for.
+    excused_until: AtomicU64,
 }
 
 impl Pulse {
-    /// For the loop on the calling thread.
-    pub fn new(keyspace: u32) -> Arc<Self> {
-        let thread = std::fs::read_link("/proc/thread-self").unwrap_or_default(); // without it, all silence counts
-        Arc::new(Self { keyspace, thread: Path::new("/proc").join(thread), began: 0.into(), is_working: false.into() })
-    }
-
     pub fn begin_batch(&self, now: Instant) {
         self.is_working.store(false, Ordering::Relaxed);
         self.began.store(now.0, Ordering::Relaxed);
     }
 
-    pub fn is_working(&self) -> bool {
+    fn is_working(&self) -> bool {
         self.is_working.load(Ordering::Relaxed)
+    }
+
+    /// Notes the largest record of this batch. Returns for how long, from the batch's beginning, syncs are delayed on any disk.
+    pub fn excuse(&self, record_bytes: usize) -> Duration {
+        let began = Instant(self.began.load(Ordering::Relaxed));
+        let worked = if self.is_working() { clock::now() - began } else { Duration::ZERO };
+        if record_bytes > LARGE_WRITE_BYTES {
+            let time = worked + Duration::from_millis((record_bytes / WRITTEN_BYTES_PER_MILLI) as u64);
+            self.writes_until.fetch_max((began + time.min(WORK_MAX)).0, Ordering::Relaxed);
+        }
+        let writes_until = self.writes_until.load(Ordering::Relaxed);
+        let is_news = self.excused_until.swap(writes_until, Ordering::Relaxed) != writes_until;
+        if is_news { worked.max(Instant(writes_until) - began) } else { worked }
     }
 
     pub fn end_batch(&self) {
@@ -58,7 +78,10 @@ impl Pulse {
 
 /// The loops of a node, each with the last look at it during its present batch.
 #[derive(Default)]
-pub(crate) struct Loops(Vec<(Weak<Pulse>, Option<Look>)>);
+pub(crate) struct Loops {
+    pulses: Vec<(Weak<Pulse>, Option<Look>)>,
+    writes_until: Arc<AtomicU64>,
+}
 
 #[derive(Clone, Copy)]
 struct Look {
@@ -69,15 +92,26 @@ struct Look {
 }
 
 impl Loops {
-    pub fn add(&mut self, pulse: &Arc<Pulse>) {
-        self.0.retain(|(known, _)| known.strong_count() > 0);
-        self.0.push((Arc::downgrade(pulse), None));
+    /// Adds the loop on the calling thread.
+    pub fn add(&mut self, keyspace: u32) -> Arc<Pulse> {
+        let thread = std::fs::read_link("/proc/thread-self").unwrap_or_default(); // without it, all silence counts
+        let pulse = Arc::new(Pulse {
+            keyspace,
+            thread: Path::new("/proc").join(thread),
+            began: 0.into(),
+            is_working: false.into(),
+            writes_until: Arc::clone(&self.writes_until),
+            excused_until: 0.into(),
+        });
+        self.pulses.retain(|(known, _)| known.strong_count() > 0);
+        self.pulses.push((Arc::downgrade(&pulse), None));
+        pulse
     }
 
     /// The keyspaces whose loops are at work on one long batch.
     pub fn working(&mut self, now: Instant) -> Vec<u32> {
         let mut keyspaces = Vec::new();
-        for (pulse, last) in &mut self.0 {
+        for (pulse, last) in &mut self.pulses {
             let Some(pulse) = pulse.upgrade() else { continue };
             let began = Instant(pulse.began.load(Ordering::Relaxed));
             if began.0 == 0 || !(LONG_BATCH..WORK_MAX).contains(&(now - began)) {
@@ -87,7 +121,8 @@ impl Loops {
             if last.is_none_or(|last| now - last.at >= LOOK_EVERY) {
                 let (seen, is_working) = look(&pulse.thread, *last, now).unzip();
                 *last = seen;
-                pulse.is_working.store(is_working == Some(true), Ordering::Relaxed);
+                let is_writing = now.0 < self.writes_until.load(Ordering::Relaxed);
+                pulse.is_working.store(is_writing || is_working == Some(true), Ordering::Relaxed);
             }
             keyspaces.extend(pulse.is_working().then_some(pulse.keyspace));
         }
@@ -120,8 +155,8 @@ mod tests {
 
     #[test]
     fn a_running_thread_is_at_work_only_in_a_long_batch_and_not_if_it_starves() {
-        let (pulse, mut loops) = (Pulse::new(7), Loops::default());
-        loops.add(&pulse);
+        let mut loops = Loops::default();
+        let pulse = loops.add(7);
         pulse.begin_batch(BEGAN);
         let seen = [LONG_BATCH / 2, LONG_BATCH, WORK_MAX / 2, WORK_MAX].map(|age| loops.working(BEGAN + age));
         assert_eq!(seen, [vec![], vec![7], vec![], vec![]]);
@@ -130,16 +165,33 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_that_waits_is_not_at_work() {
-        let ((pulses, pulse), (_alive, dropped)) = (mpsc::channel(), mpsc::channel::<()>());
-        std::thread::spawn(move || (pulses.send(Pulse::new(7)), dropped.recv()));
-        let (pulse, mut loops) = (pulse.recv().expect("the thread runs"), Loops::default());
-        loops.add(&pulse);
-        let is_idle = |round| {
+    fn a_thread_that_waits_is_at_work_only_after_a_large_write() {
+        let (sender, receiver) = mpsc::channel();
+        let (_alive, dropped) = mpsc::channel::<()>();
+        std::thread::spawn(move || {
+            let mut loops = Loops::default();
+            (sender.send((loops.add(7), loops)).is_ok(), dropped.recv())
+        });
+        let (pulse, mut loops) = receiver.recv().expect("the thread runs");
+        let mut is_idle = |round| {
             std::thread::yield_now(); // until the thread has begun to wait
             pulse.begin_batch(BEGAN + LOOK_EVERY * round);
             loops.working(BEGAN + LONG_BATCH + LOOK_EVERY * round).is_empty()
         };
-        assert!((0..1_000_000).any(is_idle));
+        let idle_at = (0..1_000_000).find(|round| is_idle(*round)).expect("the thread comes to wait");
+        let began = BEGAN + LOOK_EVERY * idle_at;
+        assert_eq!(pulse.excuse(LARGE_WRITE_BYTES), Duration::ZERO);
+        let granted = pulse.excuse(4 * LARGE_WRITE_BYTES);
+        assert_eq!([granted / 2, granted].map(|age| loops.working(began + age)), [vec![7], vec![]]);
+    }
+
+    #[test]
+    fn a_large_write_excuses_the_other_loops_once() {
+        let mut loops = Loops::default();
+        let (writer, other) = (loops.add(1), loops.add(2));
+        writer.begin_batch(BEGAN);
+        let granted = writer.excuse(4 * LARGE_WRITE_BYTES);
+        other.begin_batch(BEGAN + granted / 2);
+        assert_eq!([other.excuse(0), other.excuse(0)], [granted / 2, Duration::ZERO]);
     }
 }

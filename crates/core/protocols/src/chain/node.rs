@@ -318,7 +318,7 @@ impl<M: Machine> Node<M> {
             LocalMessage::KeepForAbsent(bytes) => self.options.absent_weight_max = bytes,
             LocalMessage::Condition(condition) => self.on_condition(*condition, cx),
             LocalMessage::Rerouted => self.on_rerouted(cx),
-            LocalMessage::Excuse(time) => self.syncs.excuse(time),
+            LocalMessage::Excuse(time) => self.syncs.excuse(time, cx.now),
             LocalMessage::Sweep => self.machine.sweep(),
             LocalMessage::NoSpace => self.on_no_space(),
             LocalMessage::SpaceAgain => self.on_space_again(cx),

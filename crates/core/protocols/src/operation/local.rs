@@ -139,8 +139,8 @@ pub enum LocalMessage<C, Q, A> {
     Condition(Box<Condition>),
     /// Messages to some node take another route from now on, and those on the old one may be lost. The member repeats them at once.
     Rerouted,
-    /// This much of the time that the sync of the present records takes says nothing about the disk: the host was at work, or has much
-    /// to write.
+    /// This much time says nothing about the disk: the host was at work, or has much to write. It counts from the beginning of the
+    /// present sync, and what that sync leaves of it covers the next ones.
     Excuse(core::time::Duration),
     /// From a member to itself, behind its records: they are on disk now. This is how a process times its disk.
     Synced {

@@ -37,9 +37,8 @@ pub(crate) struct SyncTimer {
     sent: Instant,
     /// Whether we have appended records that no `Synced` covers.
     has_untimed: bool,
-    /// The time that is not the disk's, in the sync that is being timed and in that of the untimed records.
-    excused: Duration,
-    next_excused: Duration,
+    /// No sync counts before this moment, which may lie ahead.
+    excused_until: Instant,
 }
 
 impl SyncTimer {
@@ -49,11 +48,9 @@ impl SyncTimer {
     }
 
     /// See [`LocalMessage::Excuse`](super::LocalMessage::Excuse).
-    pub fn excuse(&mut self, time: Duration) {
-        self.excused += time;
-        if self.has_untimed {
-            self.next_excused += time;
-        }
+    pub fn excuse(&mut self, time: Duration, now: Instant) {
+        let from = self.waiting_since().map_or(now, |since| since.min(now));
+        self.excused_until = self.excused_until.max(from + time);
     }
 
     /// Begins to time the untimed records, unless a sync is being timed. Returns the time to send in `Synced`, if it began.
@@ -61,7 +58,7 @@ impl SyncTimer {
         if self.waiting_since.is_some() || !mem::take(&mut self.has_untimed) {
             return None;
         }
-        (self.waiting_since, self.sent, self.excused) = (Some(now), now, mem::take(&mut self.next_excused));
+        (self.waiting_since, self.sent) = (Some(now), now);
         self.waiting_since
     }
 
@@ -84,7 +81,7 @@ impl SyncTimer {
 
     /// From when a sync counts that began at `since`.
     pub fn counted_from(&self, since: Instant) -> Instant {
-        since + self.excused
+        since.max(self.excused_until)
     }
 }
 
@@ -106,10 +103,23 @@ mod tests {
         assert_eq!(timer.end(at(1), at(4)), Some(second * 3));
         assert_eq!(timer.begin(at(4)), Some(at(4)), "the second record is still untimed");
         assert_eq!(timer.end(at(1), at(5)), None);
-        timer.excuse(second * 4);
+        timer.excuse(second * 4, at(5));
         assert_eq!((timer.waiting_since(), timer.end(at(4), at(9))), (Some(at(8)), Some(second)));
         timer.note_record();
         timer.begin(at(10));
         assert_eq!(timer.end(at(10), at(11)), Some(second), "the excuse is used up");
+    }
+
+    #[test]
+    fn an_excuse_covers_later_syncs_and_does_not_pile_up() {
+        let (second, at) = (Duration::from_secs(1), |seconds| Instant(0) + Duration::from_secs(seconds));
+        let mut timer = SyncTimer::default();
+        timer.excuse(second * 4, at(10));
+        timer.excuse(second * 4, at(11));
+        for (began, ended, counted) in [(11, 12, 0), (12, 14, 0), (14, 17, 2)] {
+            timer.note_record();
+            timer.begin(at(began));
+            assert_eq!(timer.end(at(began), at(ended)), Some(second * counted));
+        }
     }
 }

@@ -8,13 +8,8 @@ use quorate_model::{Instant, NodeId, Pid, Process, Wire};
 use quorate_protocols::operation::Condition;
 
 use super::driver::Driver;
-use crate::clock;
 use crate::net::Net;
 use crate::wal::Wal;
-
-/// A batch that appends more than this is given time to write it, at the rate below.
-const LARGE_BATCH_BYTES: usize = 4 << 20;
-const WRITTEN_BYTES_PER_MILLI: usize = 32 << 10;
 
 /// The code that embeds a host.
 pub trait HostAdapter<P: Process> {
@@ -93,13 +88,10 @@ where
         self.links.take_rerouted()
     }
 
-    /// At the end of a batch: by how much it delays the end of a sync, however good the disk is.
+    /// At the end of a batch: for how long it delays syncs, however good the disk is.
     #[must_use]
     pub fn excuse(&self) -> Duration {
-        let has_worked = self.links.pulse.as_ref().is_some_and(|pulse| pulse.is_working());
-        let worked = if has_worked { clock::now() - self.now } else { Duration::ZERO };
-        let bytes = Some(self.driver.batch_bytes).filter(|bytes| *bytes > LARGE_BATCH_BYTES).unwrap_or(0);
-        worked + Duration::from_millis((bytes / WRITTEN_BYTES_PER_MILLI) as u64)
+        self.links.pulse.as_ref().map_or(Duration::ZERO, |pulse| pulse.excuse(self.driver.largest_record_bytes))
     }
 
     /// The log, with its size and counters.

@@ -79,8 +79,8 @@ pub struct Driver<P: Process> {
     random: RandomSource,
     now: Instant,
     failed: Option<WalError>,
-    /// The size of the records that this batch has appended.
-    pub(super) batch_bytes: usize,
+    /// The size of the largest record that this batch has appended.
+    pub(super) largest_record_bytes: usize,
     pub(super) flight: FlightRecorder,
 }
 
@@ -157,7 +157,7 @@ where
             random: RandomSource::new(),
             now: Instant::default(),
             failed: None,
-            batch_bytes: 0,
+            largest_record_bytes: 0,
             flight: FlightRecorder::default(),
         };
         Ok((driver, recovered))
@@ -172,7 +172,7 @@ where
 
     /// Begins a batch, whose events all happen at `now`.
     pub fn begin_batch(&mut self, now: Instant) {
-        (self.now, self.batch_bytes) = (self.now.max(now), 0);
+        (self.now, self.largest_record_bytes) = (self.now.max(now), 0);
     }
 
     /// Delivers a message that has come from another host.
@@ -379,7 +379,7 @@ where
             let encode = |out: &mut Vec<u8>| {
                 let before = out.len();
                 record.encode(out);
-                self.batch_bytes += out.len() - before;
+                self.largest_record_bytes = self.largest_record_bytes.max(out.len() - before);
             };
             match self.wal.append_with(slot.stream, encode) {
                 Ok(sequence) => {

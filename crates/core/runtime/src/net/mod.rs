@@ -306,8 +306,7 @@ impl<M: Wire + Clone + Send + 'static> Net<M> {
 
     /// Lets the mesh speak for the loop on the calling thread while that is at work.
     pub(crate) fn show_pulse(&mut self) -> Arc<Pulse> {
-        let pulse = Pulse::new(self.shard());
-        self.common.routing.loops().add(&pulse);
+        let pulse = self.common.routing.loops().add(self.shard());
         Arc::clone(self.pulse.insert(pulse))
     }
 

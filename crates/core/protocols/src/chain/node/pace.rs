@@ -50,8 +50,8 @@ impl Syncs {
         }
     }
 
-    pub fn excuse(&mut self, time: Duration) {
-        self.timer.excuse(time);
+    pub fn excuse(&mut self, time: Duration, now: Instant) {
+        self.timer.excuse(time, now);
     }
 
     pub fn recent(&self) -> Duration {

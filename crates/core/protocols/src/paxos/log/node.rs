@@ -365,7 +365,7 @@ impl<M: Machine> Node<M> {
             LocalMessage::Synced { sent } => self.on_synced(sent, cx),
             LocalMessage::Condition(condition) => self.on_condition(*condition, cx),
             LocalMessage::Rerouted => self.on_rerouted(cx),
-            LocalMessage::Excuse(time) => self.pace.iter_mut().for_each(|pace| pace.sync.excuse(time)),
+            LocalMessage::Excuse(time) => self.pace.iter_mut().for_each(|pace| pace.sync.excuse(time, cx.now)),
             LocalMessage::StepAside => self.step_aside(cx),
             LocalMessage::Observe(query) => {
                 if let Some((_, wanted)) = &mut self.onlooker {
