@@ -87,7 +87,7 @@ kinds! {
     NodeUnfit "node.unfit" Warning;
     /// The probation of an unfit node is over.
     NodeFit "node.fit" Info;
-    /// An operator [adds a node](cluster.md).
+    /// An operator [adds a node](members.md).
     NodeAdded "node.added" Info;
     /// An operator drains a node.
     NodeDraining "node.draining" Info;
