@@ -10,7 +10,7 @@
 //! net background        # messages between nodes, over TCP and around broken links; threads of low priority
 //! interference          # where `quorate dev` stands between a node and its network and disk
 //! recorder              # the steps of this node, for a live trace
-//! syncs work            # how long the syncs of all logs take; which loops are at work on a long batch
+//! syncs work            # how long the syncs of all logs take; which loops are silent, but at work
 //! clock flight buffer   # the chip clock and the wall clock; the most recent events; trimming after a burst
 //! ```
 

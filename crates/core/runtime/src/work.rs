@@ -1,6 +1,9 @@
-//! Tells a loop that is at work on one long batch from one that is stuck. The mesh's thread looks, since the loop itself cannot speak.
+//! Tells a loop that is at work from one that is stuck. The mesh's thread looks, since the loop itself cannot speak.
 //!
-//! A loop is at work if its thread runs or waits for a processor, or has woken often since the last look, as one does that reads many keys
+//! A loop is silent during a long batch, and while another task holds its thread, such as a gateway that parses a large request. So it is
+//! watched from when a batch begins or is due.
+//!
+//! It is at work if its thread runs or waits for a processor, or has woken often since the last look, as one does that reads many keys
 //! from a sound disk. A thread that waits for one slow read or for a lock is neither, and its silence counts. So does that of one which
 //! hardly ever gets the processor: the other members, which have the same work, would be done long before it.
 //!
@@ -38,9 +41,9 @@ pub(crate) struct Pulse {
     keyspace: u32,
     /// The folder in which the system describes its thread.
     thread: PathBuf,
-    /// When its batch began; 0 between two batches.
+    /// When its batch began, or when the next one is due; 0 before the first.
     began: AtomicU64,
-    /// Whether it was at work at the last look during this batch.
+    /// Whether it was at work at the last look since then.
     is_working: AtomicBool,
     /// Until when the large writes of all loops may keep the disk busy.
     writes_until: Arc<AtomicU64>,
@@ -49,16 +52,17 @@ pub(crate) struct Pulse {
 }
 
 impl Pulse {
-    pub fn begin_batch(&self, now: Instant) {
+    /// A batch begins at this time, or is due then.
+    pub fn watch_from(&self, began: Instant) {
         self.is_working.store(false, Ordering::Relaxed);
-        self.began.store(now.0, Ordering::Relaxed);
+        self.began.store(began.0, Ordering::Relaxed);
     }
 
     fn is_working(&self) -> bool {
         self.is_working.load(Ordering::Relaxed)
     }
 
-    /// Notes the largest record of this batch. Returns for how long, from the batch's beginning, syncs are delayed on any disk.
+    /// Notes the largest record since the watch began. Returns for how long, from then, syncs are delayed on any disk.
     pub fn excuse(&self, record_bytes: usize) -> Duration {
         let began = Instant(self.began.load(Ordering::Relaxed));
         let worked = if self.is_working() { clock::now() - began } else { Duration::ZERO };
@@ -69,10 +73,6 @@ impl Pulse {
         let writes_until = self.writes_until.load(Ordering::Relaxed);
         let is_news = self.excused_until.swap(writes_until, Ordering::Relaxed) != writes_until;
         if is_news { worked.max(Instant(writes_until) - began) } else { worked }
-    }
-
-    pub fn end_batch(&self) {
-        self.began.store(0, Ordering::Relaxed);
     }
 }
 
@@ -108,7 +108,7 @@ impl Loops {
         pulse
     }
 
-    /// The keyspaces whose loops are at work on one long batch.
+    /// The keyspaces whose loops are silent, but at work.
     pub fn working(&mut self, now: Instant) -> Vec<u32> {
         let mut keyspaces = Vec::new();
         for (pulse, last) in &mut self.pulses {
@@ -157,11 +157,11 @@ mod tests {
     fn a_running_thread_is_at_work_only_in_a_long_batch_and_not_if_it_starves() {
         let mut loops = Loops::default();
         let pulse = loops.add(7);
-        pulse.begin_batch(BEGAN);
+        pulse.watch_from(BEGAN);
         let seen = [LONG_BATCH / 2, LONG_BATCH, WORK_MAX / 2, WORK_MAX].map(|age| loops.working(BEGAN + age));
         assert_eq!(seen, [vec![], vec![7], vec![], vec![]]);
-        pulse.end_batch();
-        assert!(loops.working(BEGAN + LONG_BATCH).is_empty());
+        pulse.watch_from(BEGAN + WORK_MAX);
+        assert!(loops.working(BEGAN + LONG_BATCH).is_empty(), "its next batch is not due");
     }
 
     #[test]
@@ -175,7 +175,7 @@ mod tests {
         let (pulse, mut loops) = receiver.recv().expect("the thread runs");
         let mut is_idle = |round| {
             std::thread::yield_now(); // until the thread has begun to wait
-            pulse.begin_batch(BEGAN + LOOK_EVERY * round);
+            pulse.watch_from(BEGAN + LOOK_EVERY * round);
             loops.working(BEGAN + LONG_BATCH + LOOK_EVERY * round).is_empty()
         };
         let idle_at = (0..1_000_000).find(|round| is_idle(*round)).expect("the thread comes to wait");
@@ -189,9 +189,9 @@ mod tests {
     fn a_large_write_excuses_the_other_loops_once() {
         let mut loops = Loops::default();
         let (writer, other) = (loops.add(1), loops.add(2));
-        writer.begin_batch(BEGAN);
+        writer.watch_from(BEGAN);
         let granted = writer.excuse(4 * LARGE_WRITE_BYTES);
-        other.begin_batch(BEGAN + granted / 2);
+        other.watch_from(BEGAN + granted / 2);
         assert_eq!([other.excuse(0), other.excuse(0)], [granted / 2, Duration::ZERO]);
     }
 }

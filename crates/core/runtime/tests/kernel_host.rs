@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::label::{Label, Labelled};
-use quorate_model::{Context, DecodeError, Event, NodeId, Pid, Process, Reader, Wire};
+use quorate_model::{Context, DecodeError, Event, LEVEL_MAX, NodeId, Pid, Process, Reader, Wire};
 use quorate_runtime::host::{AdapterContext, Host, HostAdapter, HostConfig, HostError, StoreFailure};
 use quorate_runtime::net::NetConfig;
 use quorate_runtime::wal::{Folder, Options, inspect};
@@ -163,11 +163,13 @@ impl Wire for Record {
 enum Ask {
     Add(oneshot::Sender<u64>),
     Counts(oneshot::Sender<(u64, u64)>),
+    Excused(oneshot::Sender<Duration>),
     Break,
     FailStore,
 }
 
 struct Asks {
+    excused: Duration,
     node: u32,
     next: u32,
     waiting: BTreeMap<u32, oneshot::Sender<u64>>,
@@ -189,10 +191,15 @@ impl HostAdapter<Counter> for Asks {
                 let _ = answer.send((counter.mine, counter.theirs));
                 return;
             }
+            Ask::Excused(answer) => return answer.send(self.excused).unwrap_or_default(),
             Ask::Break => Message::Break,
             Ask::FailStore => Message::FailStore,
         };
         cx.push(Pid::outside(node, self.next), Pid::chain(node, 0), message).expect("little waits");
+    }
+
+    fn on_excuse(&mut self, time: Duration, _: &mut AdapterContext<'_, Counter>) {
+        self.excused += time;
     }
 
     fn on_message(&mut self, _: Pid, to: Pid, message: Message, _: &mut AdapterContext<'_, Counter>) {
@@ -211,6 +218,7 @@ struct Node {
 fn start(folder: &TemporaryFolder, node: u32, listener: TcpListener, addresses: &[SocketAddr; 2]) -> Node {
     let peers = (0..2).map(|index| (NodeId(index), addresses[index as usize].to_string())).collect();
     let mut config = HostConfig::new(NetConfig::new("test", NodeId(node), peers));
+    config.net.levels.set_cluster(LEVEL_MAX);
     config.wal = Options { segment_bytes: 16 << 10, ..Options::default() };
     config.compact_growth_bytes = 40 << 10;
     config.flight_path = Some(folder.0.join(format!("flight-{node}")));
@@ -219,7 +227,7 @@ fn start(folder: &TemporaryFolder, node: u32, listener: TcpListener, addresses: 
     let (asks, asked) = mpsc::channel(1024);
     let (stop, stopped) = oneshot::channel::<()>();
     let processes = vec![(Pid::chain(node, 0), counter)];
-    let adapter = Asks { node, next: 0, waiting: BTreeMap::new() };
+    let adapter = Asks { excused: Duration::ZERO, node, next: 0, waiting: BTreeMap::new() };
     let (host, _) = Host::open(config, Arc::new(disk), listener, processes, adapter, asked).expect("the log opens");
     let shutdown = async {
         let _ = stopped.await;
@@ -290,6 +298,32 @@ fn two_nodes_keep_acknowledged_counts_through_restarts_and_compactions() {
         let verdict = inspect::verify(&disk).expect("it can be read");
         assert_eq!((verdict.damage, verdict.torn), (None, None));
         assert!(verdict.record_count < 600, "it was compacted: {}", verdict.record_count);
+    });
+}
+
+#[test]
+fn a_loop_whose_thread_works_for_another_task_is_excused() {
+    run(async {
+        let folder = TemporaryFolder::new("held");
+        let ((first, a), (second, b)) = (listen().await, listen().await);
+        let nodes = [start(&folder, 0, first, &[a, b]), start(&folder, 1, second, &[a, b])];
+        let held_for = Duration::from_millis(300);
+        let mut excused = Duration::ZERO;
+        // On a busy machine, the mesh's thread may not get to look in time.
+        for _ in 0..20 {
+            nodes[0].add().await;
+            let began = std::time::Instant::now();
+            while began.elapsed() < held_for {
+                std::hint::spin_loop();
+            }
+            let (answer, answered) = oneshot::channel();
+            nodes[0].asks.send(Ask::Excused(answer)).await.expect("the node runs");
+            let before = std::mem::replace(&mut excused, answered.await.expect("it is answered"));
+            if excused - before >= held_for - REPEAT.end {
+                return;
+            }
+        }
+        panic!("only {excused:?} were excused");
     });
 }
 

@@ -25,6 +25,9 @@ pub trait HostAdapter<P: Process> {
     /// Called after each batch, before the host submits its records and sends its messages.
     fn after_batch(&mut self, _cx: &mut AdapterContext<'_, P>) {}
 
+    /// Called when syncs are delayed by `time` however good the disk is, before any process can notice the delay.
+    fn on_excuse(&mut self, _time: Duration, _cx: &mut AdapterContext<'_, P>) {}
+
     /// Whether the log, which has grown enough, may be compacted now. Called again after each batch until it may.
     fn may_compact(&mut self, _cx: &mut AdapterContext<'_, P>) -> bool {
         true
@@ -86,12 +89,6 @@ where
     /// See [`Net::take_rerouted`].
     pub fn take_rerouted(&mut self) -> bool {
         self.links.take_rerouted()
-    }
-
-    /// At the end of a batch: for how long it delays syncs, however good the disk is.
-    #[must_use]
-    pub fn excuse(&self) -> Duration {
-        self.links.pulse.as_ref().map_or(Duration::ZERO, |pulse| pulse.excuse(self.driver.largest_record_bytes))
     }
 
     /// The log, with its size and counters.

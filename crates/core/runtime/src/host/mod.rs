@@ -47,6 +47,7 @@ use crate::flight::Kind;
 use crate::net::{Exchange, Inbound, Lane, Net, NetConfig};
 use crate::recorder;
 use crate::wal::{Disk, Identity, Options, Recovered, WalError};
+use crate::work::Pulse;
 
 /// The most messages of each lane, requests, alarms, and local messages that one batch handles.
 pub const BATCH_LEN_MAX: usize = 4096;
@@ -233,9 +234,7 @@ where
         loop {
             waiting.requests.extend(received.drain(..));
             let began = clock::now();
-            pulse.begin_batch(began);
-            let batch = catch_unwind(AssertUnwindSafe(|| self.batch(&mut waiting, is_first, began)));
-            pulse.end_batch();
+            let batch = catch_unwind(AssertUnwindSafe(|| self.batch(&mut waiting, &pulse, is_first, began)));
             is_first = false;
             let more = match batch {
                 Ok(Ok(more)) => more,
@@ -251,7 +250,9 @@ where
             }
             let takes_requests = is_open && waiting.requests.is_empty() && !self.driver.is_stalled();
             // The timer of tokio has a resolution of a millisecond. An alarm that is due must not wait for it.
-            let pause = if more { Duration::ZERO } else { self.pause() };
+            let ended = clock::now();
+            let pause = if more { Duration::ZERO } else { self.pause(ended) };
+            pulse.watch_from(ended + pause);
             let more = more || pause.is_zero();
             // Waking up too early costs one empty batch, but resetting the timer costs a system call. So only a later deadline is moved.
             let wake_up_at = now + pause;
@@ -297,14 +298,15 @@ where
     }
 
     /// How long to sleep if no event arrives.
-    fn pause(&mut self) -> Duration {
-        self.driver.next_alarm().map_or(SLEEP_MAX, |at| at.since(clock::now()).min(SLEEP_MAX))
+    fn pause(&mut self, now: Instant) -> Duration {
+        self.driver.next_alarm().map_or(SLEEP_MAX, |at| at.since(now).min(SLEEP_MAX))
     }
 
     /// Handles waiting events, as many as there is time for. Returns whether more are waiting.
     fn batch(
         &mut self,
         waiting: &mut Waiting<P::Message, T::Request>,
+        pulse: &Pulse,
         is_first: bool,
         now: Instant,
     ) -> Result<bool, WalError> {
@@ -314,8 +316,15 @@ where
         if is_first {
             driver.start(net);
         }
+        let mut more = false;
+        let delay = pulse.excuse(0);
+        pulse.watch_from(now);
+        if !delay.is_zero() {
+            adapter.on_excuse(delay, &mut AdapterContext { now, driver, links: net });
+            more |= driver.deliver_local(BATCH_LEN_MAX, net);
+        }
         driver.release_durable(net)?;
-        let mut more = driver.deliver_alarms(BATCH_LEN_MAX, net);
+        more |= driver.deliver_alarms(BATCH_LEN_MAX, net);
         let Waiting { urgent, bulk, requests } = waiting;
         more |= net.take(Lane::Urgent, urgent, BATCH_LEN_MAX);
         // While the log is behind, bulk messages stay in the mailbox, which drops those that exceed its limits. The log notifies the
@@ -347,6 +356,10 @@ where
             adapter.on_message(from, to, message, &mut AdapterContext { now, driver, links: net });
         }
         adapter.after_batch(&mut AdapterContext { now, driver, links: net });
+        let delay = pulse.excuse(driver.largest_record_bytes);
+        if !delay.is_zero() {
+            adapter.on_excuse(delay, &mut AdapterContext { now, driver, links: net });
+        }
         more |= driver.deliver_local(BATCH_LEN_MAX, net);
         driver.submit()?;
         net.flush();

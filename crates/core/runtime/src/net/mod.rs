@@ -240,7 +240,6 @@ pub struct Net<M> {
     hybrid: HybridClock,
     wall_ms: u64,
     condition: watch::Receiver<Condition>,
-    pub(crate) pulse: Option<Arc<Pulse>>,
 }
 
 /// The role of a host among the hosts of its node.
@@ -295,7 +294,7 @@ impl<M: Wire + Clone + Send + 'static> Net<M> {
         let mut condition = common.routing.condition.subscribe();
         condition.mark_changed();
         let hybrid = HybridClock::default();
-        Self { common, role, peers: Vec::new(), address_book_version: 0, hybrid, wall_ms: 0, condition, pulse: None }
+        Self { common, role, peers: Vec::new(), address_book_version: 0, hybrid, wall_ms: 0, condition }
     }
 
     /// Lets secondary hosts of this node have links, too.
@@ -305,9 +304,8 @@ impl<M: Wire + Clone + Send + 'static> Net<M> {
     }
 
     /// Lets the mesh speak for the loop on the calling thread while that is at work.
-    pub(crate) fn show_pulse(&mut self) -> Arc<Pulse> {
-        let pulse = self.common.routing.loops().add(self.shard());
-        Arc::clone(self.pulse.insert(pulse))
+    pub(crate) fn show_pulse(&self) -> Arc<Pulse> {
+        self.common.routing.loops().add(self.shard())
     }
 
     pub(crate) fn shard(&self) -> u32 {

@@ -34,12 +34,6 @@ impl Default for Conditions {
 impl Conditions {
     /// After each batch: tells the members of this loop what has changed. The next batch repeats what they had no room for.
     pub fn tell(&mut self, replica: &Replica, cx: &mut AdapterContext<'_, Role>) {
-        let excuse = cx.excuse();
-        if !excuse.is_zero() {
-            // If there is no room for these, the disk is judged as usual.
-            let _ = replica.send_to_system(LocalMessage::Excuse(excuse), cx);
-            let _ = replica.send_to_member(LocalMessage::Excuse(excuse), cx);
-        }
         let is_disk_full = disk_shortage::is_disk_full();
         if let Some(of_links) = cx.take_condition() {
             (self.known, self.is_told) = (of_links, false);

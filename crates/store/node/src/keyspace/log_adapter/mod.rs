@@ -60,6 +60,7 @@ mod upkeep;
 mod voting;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_control::swami;
 use quorate_kv::{Command, Query, Reply, Revision};
@@ -357,6 +358,12 @@ impl HostAdapter<Role> for LogAdapter {
             }
             _ => {} // a message for a process
         }
+    }
+
+    fn on_excuse(&mut self, time: Duration, cx: &mut AdapterContext<'_, Role>) {
+        // If there is no room for these, the disk is judged as usual.
+        let _ = self.replica.send_to_system(LocalMessage::Excuse(time), cx);
+        let _ = self.replica.send_to_member(LocalMessage::Excuse(time), cx);
     }
 
     fn after_batch(&mut self, cx: &mut AdapterContext<'_, Role>) {
