@@ -7,7 +7,7 @@
 //! from a sound disk. A thread that waits for one slow read or for a lock is neither, and its silence counts. So does that of one which
 //! hardly ever gets the processor: the other members, which have the same work, would be done long before it.
 //!
-//! A large write keeps the disk busy beyond its own sync: the log prepares new segments, and the store writes the same bytes twice more.
+//! A large write keeps the disk busy beyond its own sync: the log prepares new segments, and the store writes the same bytes again.
 //! Until a slow disk can have done all that, no sync and no wait of any loop counts against the node.
 
 use std::fs::read_to_string;
@@ -52,6 +52,16 @@ pub(crate) struct Pulse {
 }
 
 impl Pulse {
+    /// Returns for how long syncs are delayed by what has happened since the last batch.
+    pub fn begin_batch(&self, now: Instant) -> Duration {
+        if !(1..=now.0).contains(&self.began.load(Ordering::Relaxed)) {
+            self.watch_from(now); // it is the first batch, or an early one
+        }
+        let delay = self.excuse(0);
+        self.watch_from(now);
+        delay
+    }
+
     /// A batch begins at this time, or is due then.
     pub fn watch_from(&self, began: Instant) {
         self.is_working.store(false, Ordering::Relaxed);
@@ -188,10 +198,12 @@ mod tests {
     #[test]
     fn a_large_write_excuses_the_other_loops_once() {
         let mut loops = Loops::default();
-        let (writer, other) = (loops.add(1), loops.add(2));
-        writer.watch_from(BEGAN);
+        let (writer, asleep) = (loops.add(1), loops.add(2));
+        asleep.watch_from(BEGAN + WORK_MAX);
+        writer.begin_batch(BEGAN);
         let granted = writer.excuse(4 * LARGE_WRITE_BYTES);
-        other.watch_from(BEGAN + granted / 2);
-        assert_eq!([other.excuse(0), other.excuse(0)], [granted / 2, Duration::ZERO]);
+        for other in [asleep, loops.add(3)] {
+            assert_eq!([other.begin_batch(BEGAN + granted / 2), other.excuse(0)], [granted / 2, Duration::ZERO]);
+        }
     }
 }

@@ -317,8 +317,7 @@ where
             driver.start(net);
         }
         let mut more = false;
-        let delay = pulse.excuse(0);
-        pulse.watch_from(now);
+        let delay = pulse.begin_batch(now);
         if !delay.is_zero() {
             adapter.on_excuse(delay, &mut AdapterContext { now, driver, links: net });
             more |= driver.deliver_local(BATCH_LEN_MAX, net);
