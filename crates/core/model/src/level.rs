@@ -125,6 +125,8 @@ features! {
     EtcdMembers: 15, StoredData;
     /// The cluster holds the limits of requests.
     RequestLimits: 15, StoredData;
+    /// A store keeps long values in files of their own.
+    LongValues: 15, StoredData;
     /// Nodes pass on renewals of leases, alarms, checksums, compactions and reads of versions.
     RoutedRequests: 15, Messages;
 }

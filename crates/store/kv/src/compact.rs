@@ -23,8 +23,8 @@ use super::budget::pages;
 use super::command::{Refused, Revision};
 use super::derived::Derived;
 use super::layout::{self, CHANGE_HEAD_BYTES, Place};
-use super::record::Record;
-use super::table::Table;
+use super::record::{Reading as _, Summary};
+use super::table::{Head, Table};
 use super::view::View;
 
 /// How much each command sweeps, besides twice what it writes, unless the table is cold.
@@ -89,10 +89,10 @@ impl<T: Table> View<T> {
             self.sweeping.0.take().unwrap_or_else(|| Bytes::copy_from_slice(&layout::change_head(self.meta.swept)));
         // One more change is read than can be swept, so that the sweep knows where to go on.
         let (mut piece, mut read) = (Vec::new(), 0_u32);
-        for (at, bytes) in self.table.range(&first, Some(&last)) {
+        for (at, head) in self.table.heads(&first, Some(&last)) {
             let is_beyond = read >= left || piece.len() == len_max;
-            read = read.saturating_add(1 + pages(bytes.len()));
-            piece.push((at, bytes));
+            read = read.saturating_add(1 + pages(head.len));
+            piece.push((at, head));
             if is_beyond {
                 break;
             }
@@ -100,15 +100,15 @@ impl<T: Table> View<T> {
         if self.is_cold()
             && let Some((_, swept)) = piece.split_last()
         {
-            swept.iter().for_each(|(at, bytes)| self.prefetch_for_sweep(at, bytes));
+            swept.iter().for_each(|(at, head)| self.prefetch_for_sweep(at, head));
         }
         let mut piece = piece.into_iter();
         let mut due = piece.by_ref().take(len_max);
         while left > 0
-            && let Some((at, bytes)) = due.next()
+            && let Some((at, head)) = due.next()
         {
-            let ((place, key), read, before) = (layout::split_change(&at), bytes.len(), self.meta.bytes);
-            self.sweep_one(&key, Record::of(bytes), compacted);
+            let ((place, key), read, before) = (layout::split_change(&at), head.len, self.meta.bytes);
+            self.sweep_one(&key, &head.summary(), compacted);
             self.meta.swept = place.next();
             let freed = usize::try_from(before - self.meta.bytes).unwrap_or(usize::MAX);
             left = left.saturating_sub(1 + pages(read.max(freed)));
@@ -122,15 +122,15 @@ impl<T: Table> View<T> {
         }
     }
 
-    fn prefetch_for_sweep(&self, at: &Bytes, change: &Bytes) {
+    fn prefetch_for_sweep(&self, at: &Bytes, change: &Head) {
         let (_, key) = layout::split_change(at);
-        if let Some(previous) = Record::of(change.clone()).previous {
+        if let Some(previous) = change.summary().previous {
             layout::with_joined(&layout::change_head(previous), &key, |at| self.table.prefetch(at));
         }
         self.prefetch(&key);
     }
 
-    fn sweep_one(&mut self, key: &Bytes, record: Record, compacted: Revision) {
+    fn sweep_one(&mut self, key: &Bytes, record: &Summary, compacted: Revision) {
         if let Some(previous) = record.previous {
             self.forget(previous, key);
         }
@@ -146,7 +146,7 @@ impl<T: Table> View<T> {
             return;
         }
         if record.version.is_some() {
-            if self.current(key).is_some_and(|current| current.place == record.place) {
+            if self.current_head(key).is_some_and(|current| current.summary().place == record.place) {
                 layout::with_joined(&layout::change_head(record.place), key, |at| self.table.remove(at));
                 self.meta.bytes -= (CHANGE_HEAD_BYTES + key.len()) as u64;
             }
@@ -159,15 +159,11 @@ impl<T: Table> View<T> {
 
     /// Removes one old change.
     fn forget(&mut self, place: Place, key: &Bytes) {
-        let bytes = layout::with_joined(&layout::change_head(place), key, |at| {
-            let bytes = self.table.get(at);
-            if bytes.is_some() {
+        layout::with_joined(&layout::change_head(place), key, |at| {
+            if let Some(head) = self.table.head(at) {
                 self.table.remove(at);
+                self.meta.bytes -= (at.len() + head.len) as u64;
             }
-            bytes
         });
-        if let Some(bytes) = bytes {
-            self.meta.bytes -= (CHANGE_HEAD_BYTES + key.len() + bytes.len()) as u64;
-        }
     }
 }

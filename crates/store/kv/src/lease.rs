@@ -88,7 +88,7 @@ impl<T: Table> View<T> {
 
     /// Whether a key that the table lists for a lease is not deleted.
     fn is_present(&self, key: &[u8]) -> bool {
-        self.range_tombstones.is_empty() || self.current_bytes(key).is_some()
+        self.range_tombstones.is_empty() || self.current_head(key).is_some()
     }
 
     pub(crate) fn grant(&mut self, id: LeaseId, term_ms: i64) -> Result<i64, Refused> {

@@ -111,7 +111,7 @@ pub use memory::MemoryTable;
 pub use overlay::Overlay;
 pub use share::{Reshard, Share};
 pub use snapshot::{Chunk, Outline, Restore};
-pub use table::Table;
+pub use table::{HEAD_BYTES, Head, Table};
 pub use view::View;
 pub use watch::{Change, Changes, Event, EventKind, Part};
 

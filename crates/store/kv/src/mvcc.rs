@@ -25,7 +25,7 @@ use super::layout::{self, Bounds, Place};
 use super::present::Present;
 use super::range::When;
 use super::ranks::Counted;
-use super::record::{Record, Version};
+use super::record::{Reading, Record, Version};
 use super::table::Table;
 use super::view::View;
 
@@ -69,7 +69,7 @@ impl<'a, T: Table> Step<'a, T> {
         self.changes > 0
     }
 
-    /// Writes a key, and returns the record that it replaces. The lease must exist; so must the key if its value or lease is to be kept.
+    /// Writes a key, and returns the record that it replaces if `put` asks for that. The lease must exist; so must the key if its value or lease is to be kept.
     pub fn put(&mut self, put: &Put) -> Option<Record> {
         self.put_as(put, None)
     }
@@ -78,18 +78,20 @@ impl<'a, T: Table> Step<'a, T> {
     pub fn put_as(&mut self, put: &Put, was: Option<(Revision, u64)>) -> Option<Record> {
         let key = &put.key;
         self.view.bury_if_deleted(key);
-        let old_bytes = self.view.current_bytes(key);
-        let old = old_bytes.clone().map(Record::of);
+        let head = self.view.current_head(key);
+        let old = head.as_ref().map(Reading::summary);
+        let needs_value =
+            put.prev_kv || put.ignore_value || old.as_ref().is_some_and(|old| self.view.was_swept(old.place));
+        let old_bytes = head.filter(|_| needs_value).map(|head| self.view.complete(key, head));
+        let replaced = old_bytes.clone().map(Record::of);
         let old_version = old.as_ref().and_then(|old| old.version.as_ref());
         let old_lease = old_version.map_or(LeaseId(0), |version| version.lease);
-        let (mut value, mut lease) = (put.value.clone(), put.lease);
-        if let Some(version) = old_version {
-            value = if put.ignore_value { version.value.clone() } else { value };
-            lease = if put.ignore_lease { version.lease } else { lease };
-        }
+        let kept = replaced.as_ref().and_then(|old| old.version.as_ref()).filter(|_| put.ignore_value);
+        let value = kept.map_or(&put.value, |version| &version.value).clone();
+        let lease = if put.ignore_lease && old_version.is_some() { old_lease } else { put.lease };
         let create = old_version.map_or(self.at, |version| version.create);
         let number = old_version.map_or(1, |version| version.number + 1);
-        let former = if old.is_none() { self.view.tombstone(key) } else { None };
+        let former = if old.is_none() { self.view.tombstone(key).map(|dead| dead.summary()) } else { None };
         let before = old.as_ref().or(former.as_ref());
         let made = was.map_or(create, |(create, _)| create.min(self.at));
         let record = Record {
@@ -102,12 +104,12 @@ impl<'a, T: Table> Step<'a, T> {
 
         let meta = &mut self.view.meta;
         meta.bytes += bytes.len() as u64;
-        match (&old, old_bytes) {
-            (Some(old), Some(old_bytes)) => self.view.supersede(key, old, old_bytes),
-            _ => {
-                meta.bytes += (layout::CURRENT_HEAD_BYTES + key.len()) as u64;
-                meta.keys += 1;
-            }
+        if old.is_none() {
+            meta.bytes += (layout::CURRENT_HEAD_BYTES + key.len()) as u64;
+            meta.keys += 1;
+        }
+        if let (Some(old), Some(old_bytes)) = (&replaced, old_bytes) {
+            self.view.supersede(key, old, old_bytes);
         }
         if former.is_some() {
             layout::with_joined(&[layout::DEAD], key, |at| self.view.table.remove(at));
@@ -122,20 +124,19 @@ impl<'a, T: Table> Step<'a, T> {
         let before_bytes = old.as_ref().map_or(0, |old| key.len() + old.value_bytes());
         view.queues.resize(key, before_bytes, key.len() + record.value_bytes());
         let present = Present { table: &view.table, tombstones: &view.range_tombstones };
-        view.ranks.insert(key, old.as_ref().map(Counted::of), Counted::of(&record), &present);
+        view.ranks.insert(key, old.as_ref().map(Counted::of), Counted::of(&record.summary()), &present);
         self.count_in(key, &record);
         self.view.append(key, &record, bytes);
         if old_lease != lease {
             self.view.detach(old_lease, key);
             self.view.attach(lease, key);
         }
-        old
+        replaced.filter(|_| put.prev_kv)
     }
 
     /// Writes a key, and returns the old one if `put` asks for it. See [`Step::put`].
     pub fn put_and_answer(&mut self, put: &Put, budget: &mut Budget) -> Option<KeyValue> {
-        let old = self.put(put).filter(|_| put.prev_kv)?;
-        old.key_value(put.key.clone()).filter(|kv| budget.read(kv).is_continue())
+        self.put(put)?.key_value(put.key.clone()).filter(|kv| budget.read(kv).is_continue())
     }
 
     /// Deletes keys, and returns how many. If `delete` asks for the old ones and the budget suffices, it returns them too.
@@ -219,7 +220,7 @@ impl<T: Table> View<T> {
     /// Deletes a present key and buries it at once. Returns its version.
     pub(crate) fn delete_present(&mut self, key: &Bytes, old_bytes: Bytes, place: Place) -> Record {
         let old = self.bury(key, old_bytes, place);
-        self.ranks.remove(key, Counted::of(&old));
+        self.ranks.remove(key, Counted::of(&old.summary()));
         self.queues.remove(key, old.version.as_ref().expect("a buried key had a version").create);
         self.queues.resize(key, key.len() + old.value_bytes(), 0);
         self.meta.keys -= 1;

@@ -13,7 +13,8 @@ use core::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::range_tombstone::RangeTombstones;
-use super::table::Table;
+use super::record::Reading;
+use super::table::{Head, Table};
 use super::tree::Tree;
 
 /// All gaps of a store. Keys are as in the table.
@@ -89,11 +90,11 @@ pub(crate) struct Present<'t, T> {
 
 impl<T: Table> Present<'_, T> {
     /// Calls `see` with each present version from one key of the table to before another, in order.
-    pub fn visit(
+    pub fn visit<R: Reading>(
         &self,
         from: &[u8],
         end: &[u8],
-        see: &mut impl FnMut(Bytes, Bytes) -> ControlFlow<()>,
+        see: &mut impl FnMut(Bytes, R) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         self.scan(from, end, &mut |at, version| {
             if self.tombstones.has_ended(&version) { ControlFlow::Continue(()) } else { see(at, version) }
@@ -101,27 +102,27 @@ impl<T: Table> Present<'_, T> {
     }
 
     /// Like [`Present::visit`], but also calls `see` with the versions outside of gaps whose lease has ended, so that it can count them.
-    pub fn scan(
+    pub fn scan<R: Reading>(
         &self,
         from: &[u8],
         end: &[u8],
-        see: &mut impl FnMut(Bytes, Bytes) -> ControlFlow<()>,
+        see: &mut impl FnMut(Bytes, R) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         let gaps = &self.tombstones.gaps;
         let mut from = Bytes::copy_from_slice(from);
         for (gap, behind) in gaps.ending_after(&from).iter().take_while(|(gap, _)| *gap < *end).cloned() {
             if from < gap {
-                self.table.range(&from, Some(&gap)).try_for_each(|(at, record)| see(at, record))?;
+                R::between(self.table, &from, &gap).try_for_each(|(at, record)| see(at, record))?;
                 from = gap;
             }
             for (at, _) in gaps.fresh_in(&from, end.min(&behind[..])) {
-                let record = self.table.get(&at).expect("the table has each key that was written into a gap");
+                let record = R::at(self.table, &at).expect("the table has each key that was written into a gap");
                 see(at, record)?;
             }
             from = behind;
         }
         if from < *end {
-            self.table.range(&from, Some(end)).try_for_each(|(at, record)| see(at, record))?;
+            R::between(self.table, &from, end).try_for_each(|(at, record)| see(at, record))?;
         }
         ControlFlow::Continue(())
     }
@@ -129,7 +130,7 @@ impl<T: Table> Present<'_, T> {
     /// The first `len_max` present keys from one key of the table to before another.
     pub fn first(&self, from: &[u8], end: &[u8], len_max: usize) -> Vec<Bytes> {
         let mut all = Vec::new();
-        let _ = self.visit(from, end, &mut |at, _| {
+        let _ = self.visit(from, end, &mut |at, _: Head| {
             all.push(at);
             if all.len() < len_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
@@ -142,7 +143,7 @@ impl<T: Table> Present<'_, T> {
             return self.table.count(from, Some(end));
         }
         let mut count = 0;
-        let _ = self.visit(from, end, &mut |_, _| {
+        let _ = self.visit(from, end, &mut |_, _: Head| {
             count += 1;
             ControlFlow::Continue(())
         });

@@ -14,7 +14,7 @@ use super::command::{Found, KeyValue, Range, Refused, Revision, SortOrder, SortT
 use super::layout::{self, Bounds, CURRENT_HEAD_BYTES, Place};
 use super::ranks::Ranks;
 use super::record::{MILESTONE_EVERY, Record};
-use super::table::Table;
+use super::table::{Head, Table};
 use super::view::View;
 
 /// The store looks at this many changes before it prefers to look at all keys.
@@ -200,7 +200,7 @@ impl<T: Table> View<T> {
             return count;
         }
         let (bounds, mut count) = (Bounds::of(layout::CURRENT, span), 0);
-        let _ = self.present().visit(&bounds.from, &bounds.end, &mut |_, _| {
+        let _ = self.present().visit(&bounds.from, &bounds.end, &mut |_, _: Head| {
             count += 1;
             budget.look(0)
         });
@@ -296,7 +296,7 @@ impl<T: Table> View<T> {
             }
             (_, When::Now) => {
                 let bounds = Bounds::of(layout::CURRENT, span);
-                let _ = self.present().scan(&bounds.from, &bounds.end, &mut |mut key, bytes| {
+                let _ = self.present().scan(&bounds.from, &bounds.end, &mut |mut key, bytes: Bytes| {
                     key.advance(CURRENT_HEAD_BYTES);
                     let has_ended = self.range_tombstones.has_ended(&bytes);
                     let version = Record::of(bytes);

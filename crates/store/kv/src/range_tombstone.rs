@@ -36,8 +36,8 @@ use super::budget::{PAGES_AT_ONCE, pages};
 use super::command::{LeaseId, Revision, Span};
 use super::layout::{self, Bounds, CURRENT_HEAD_BYTES, LEASED_HEAD_BYTES, Place};
 use super::present::{Gaps, Present};
-use super::record::Record;
-use super::table::{Table, decoded};
+use super::record::{Reading, Record};
+use super::table::{Head, Table, decoded};
 use super::view::View;
 
 /// Fewer keys are buried at once. Tests use a small number, so that they have range tombstones.
@@ -131,10 +131,10 @@ impl RangeTombstones {
         all.into_iter().for_each(|tombstone| tombstones.add(tombstone));
         let Some(oldest) = oldest_span else { return tombstones };
         // Nothing is swept while there are range tombstones, so the later changes name all fresh keys.
-        for (change, _) in table.range(&layout::change_head(oldest.next()), Some(&[layout::CHANGE + 1])) {
+        for (change, _) in table.heads(&layout::change_head(oldest.next()), Some(&[layout::CHANGE + 1])) {
             let at = layout::concat(&[layout::CURRENT], &layout::split_change(&change).1);
             if tombstones.gaps.has(&at)
-                && table.get(&at).is_some_and(|version| tombstones.over(&at, &Record::of(version)).is_none())
+                && table.head(&at).is_some_and(|version| tombstones.over(&at, &version.summary()).is_none())
             {
                 tombstones.gaps.key_written(&at);
             }
@@ -163,18 +163,18 @@ impl RangeTombstones {
     }
 
     /// The place at which the version of a key was deleted that the table still has; `None` if it was not deleted.
-    pub fn over(&self, at: &[u8], version: &Record) -> Option<Place> {
+    pub fn over<V>(&self, at: &[u8], version: &Record<V>) -> Option<Place> {
         let covers = |it: &&RangeTombstone| version.place < it.place && it.from <= *at && *at < it.end;
         let by_span = if self.gaps.has(at) { self.all.iter().find(covers).map(|it| it.place) } else { None };
         by_span.into_iter().chain(self.end_of_lease(version)).min()
     }
 
     /// Whether the lease of a version that the table still has has ended.
-    pub fn has_ended(&self, version: &Bytes) -> bool {
-        !self.ended.is_empty() && self.end_of_lease(&Record::of(version.clone())).is_some()
+    pub fn has_ended(&self, version: &impl Reading) -> bool {
+        !self.ended.is_empty() && self.end_of_lease(&version.summary()).is_some()
     }
 
-    fn end_of_lease(&self, version: &Record) -> Option<Place> {
+    fn end_of_lease<V>(&self, version: &Record<V>) -> Option<Place> {
         let (lease, place) = self.ended.range((version.lease(), version.place)..).next()?;
         (*lease == version.lease()).then_some(*place)
     }
@@ -235,8 +235,8 @@ impl<T: Table> View<T> {
     /// Whether the values of the span are too large to be read at once.
     fn has_large_values(&self, span: &Span) -> bool {
         let (Bounds { from, end }, mut read) = (Bounds::of(layout::CURRENT, span), 0);
-        let visited = self.present().visit(&from, &end, &mut |_, version| {
-            read += pages(Record::of(version).value_bytes()); // the rest of a record may differ between members
+        let visited = self.present().visit(&from, &end, &mut |_, version: Head| {
+            read += pages(version.summary().value_bytes()); // the rest of a record may differ between members
             if read > PAGES_AT_ONCE { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
         visited.is_break()
@@ -334,10 +334,10 @@ impl<T: Table> View<T> {
             return;
         }
         let at = layout::concat(&[layout::CURRENT], key);
-        if let Some(version) = self.table.get(&at)
-            && let Some(place) = self.range_tombstones.over(&at, &Record::of(version.clone()))
+        if let Some(version) = self.table.head(&at)
+            && let Some(place) = self.range_tombstones.over(&at, &version.summary())
         {
-            self.bury(key, version, place);
+            self.bury(key, self.complete(key, version), place);
         }
     }
 

@@ -21,8 +21,8 @@ use bytes::Bytes;
 use super::command::{LeaseId, Span};
 use super::layout::{self, Bounds, CURRENT_HEAD_BYTES};
 use super::present::Present;
-use super::record::Record;
-use super::table::Table;
+use super::record::Reading as _;
+use super::table::{Head, Table};
 use super::tree::Tree;
 pub(crate) use block::Counted;
 use block::{BLOCK_LEN_MAX, Block};
@@ -234,10 +234,10 @@ impl Ranks {
         let Some(from) = self.uncounted().cloned() else { return Vec::new() };
         let bounds = Bounds::of(layout::CURRENT, &Span::From(from.clone()));
         let (mut piece, mut bytes) = (Vec::new(), 0);
-        let scanned = present.scan(&bounds.from, &bounds.end, &mut |at, version| {
+        let scanned = present.scan(&bounds.from, &bounds.end, &mut |at, version: Head| {
             let has_ended = present.tombstones.has_ended(&version);
-            bytes += at.len() + version.len();
-            let counted = Counted::of(&Record::of(version));
+            bytes += at.len() + version.start.len();
+            let counted = Counted::of(&version.summary());
             piece.push((at.slice(CURRENT_HEAD_BYTES..), Some(counted).filter(|_| !has_ended)));
             let is_full = piece.len() == COUNTED_AT_REST || bytes >= COUNTED_BYTES_MAX;
             if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -263,11 +263,14 @@ impl Ranks {
 fn keys_of<T: Table>(start: &[u8], block: &Block, present: &Present<'_, T>) -> Vec<(Bytes, Counted)> {
     let mut keys = Vec::new();
     if block.len > 0 {
-        let _ =
-            present.visit(&layout::concat(&[layout::CURRENT], start), &[layout::CURRENT + 1], &mut |at, version| {
-                keys.push((at.slice(CURRENT_HEAD_BYTES..), Counted::of(&Record::of(version))));
+        let _ = present.visit(
+            &layout::concat(&[layout::CURRENT], start),
+            &[layout::CURRENT + 1],
+            &mut |at, version: Head| {
+                keys.push((at.slice(CURRENT_HEAD_BYTES..), Counted::of(&version.summary())));
                 if keys.len() < block.len as usize { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-            });
+            },
+        );
     }
     assert!(keys.len() == block.len as usize, "a block's count is correct");
     keys
@@ -307,6 +310,7 @@ mod tests {
     use super::super::layout::Place;
     use super::super::memory::MemoryTable;
     use super::super::range_tombstone::RangeTombstones;
+    use super::super::record::Record;
     use super::*;
 
     fn some_key(chance: &mut ChaCha8Rng) -> Bytes {

@@ -15,6 +15,7 @@ use quorate_model::{DecodeError, Reader, Wire};
 
 use super::command::{KeyValue, LeaseId, Revision};
 use super::layout::Place;
+use super::table::{Head, Table};
 
 /// How many records of a key's history lie between two milestones.
 pub(crate) const MILESTONE_EVERY: u64 = 16;
@@ -25,37 +26,59 @@ const TAGS: u8 = TOMBSTONE | HAS_PREVIOUS;
 
 /// One version of a key, or its tombstone.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Record {
+pub(crate) struct Record<V = Bytes> {
     pub place: Place,
     pub previous: Option<Place>,
     /// The length of the history from this record back, itself included.
     pub depth: u64,
     /// `None` in a tombstone.
-    pub version: Option<Version>,
+    pub version: Option<Version<V>>,
 }
+
+/// A record with only the length of its value. Reading it costs the same for any length.
+pub(crate) type Summary = Record<usize>;
 
 /// The content of a version.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Version {
+pub(crate) struct Version<V = Bytes> {
     pub create: Revision,
     pub number: u64,
     pub lease: LeaseId,
-    pub value: Bytes,
+    pub value: V,
 }
 
-impl Record {
+impl<V> Record<V> {
     pub fn is_milestone(&self) -> bool {
         self.depth.is_multiple_of(MILESTONE_EVERY)
-    }
-
-    /// The length of the value; 0 for a tombstone.
-    pub fn value_bytes(&self) -> usize {
-        self.version.as_ref().map_or(0, |version| version.value.len())
     }
 
     /// The lease of the version; 0 for a tombstone.
     pub fn lease(&self) -> LeaseId {
         self.version.as_ref().map_or(LeaseId(0), |version| version.lease)
+    }
+}
+
+impl Summary {
+    /// The length of the value; 0 for a tombstone.
+    pub fn value_bytes(&self) -> usize {
+        self.version.as_ref().map_or(0, |version| version.value)
+    }
+}
+
+impl Record {
+    /// The length of the value; 0 for a tombstone.
+    pub fn value_bytes(&self) -> usize {
+        self.version.as_ref().map_or(0, |version| version.value.len())
+    }
+
+    pub fn summary(&self) -> Summary {
+        let version = self.version.as_ref().map(|&Version { create, number, lease, ref value }| Version {
+            create,
+            number,
+            lease,
+            value: value.len(),
+        });
+        Summary { place: self.place, previous: self.previous, depth: self.depth, version }
     }
 
     /// The tombstone that replaces this record if the key is deleted at `place`.
@@ -151,6 +174,45 @@ impl Record {
         }
         input.end()?;
         Ok(Self { place, previous, depth, version })
+    }
+}
+
+/// How much is read of the records in a table: all their [`Bytes`], or only the [`Head`].
+pub(crate) trait Reading: Sized {
+    fn at(table: &impl Table, at: &[u8]) -> Option<Self>;
+
+    fn between(table: &impl Table, from: &[u8], end: &[u8]) -> impl Iterator<Item = (Bytes, Self)>;
+
+    fn summary(&self) -> Summary;
+}
+
+impl Reading for Bytes {
+    fn at(table: &impl Table, at: &[u8]) -> Option<Self> {
+        table.get(at)
+    }
+
+    fn between(table: &impl Table, from: &[u8], end: &[u8]) -> impl Iterator<Item = (Bytes, Self)> {
+        table.range(from, Some(end))
+    }
+
+    fn summary(&self) -> Summary {
+        Record::of(self.clone()).summary()
+    }
+}
+
+impl Reading for Head {
+    fn at(table: &impl Table, at: &[u8]) -> Option<Self> {
+        table.head(at)
+    }
+
+    fn between(table: &impl Table, from: &[u8], end: &[u8]) -> impl Iterator<Item = (Bytes, Self)> {
+        table.heads(from, Some(end))
+    }
+
+    fn summary(&self) -> Summary {
+        let mut summary = self.start.summary();
+        summary.version.iter_mut().for_each(|version| version.value += self.len - self.start.len());
+        summary
     }
 }
 

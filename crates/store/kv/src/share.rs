@@ -332,7 +332,7 @@ impl<T: Table> View<T> {
         let at = layout::concat(&[layout::CURRENT], from);
         let mut looked = 0;
         page.copied.key = None;
-        let _ = self.present().visit(&at, &[layout::CURRENT + 1], &mut |at, bytes| {
+        let _ = self.present().visit(&at, &[layout::CURRENT + 1], &mut |at, bytes: Bytes| {
             let key = at.slice(CURRENT_HEAD_BYTES..);
             if looked >= bytes_max {
                 page.copied.key = Some(key);

@@ -8,6 +8,24 @@ use core::fmt::Debug;
 use bytes::Bytes;
 use quorate_model::Wire;
 
+/// How much of a value a [`Head`] has at least. All numbers of a record fit into that.
+pub const HEAD_BYTES: usize = 72;
+
+/// The beginning of a value, and the length of the whole. A table has it at hand, also if it keeps the rest elsewhere.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Head {
+    /// The whole value, or at least [`HEAD_BYTES`] of it.
+    pub start: Bytes,
+    /// The length of the value.
+    pub len: usize,
+}
+
+impl From<Bytes> for Head {
+    fn from(value: Bytes) -> Self {
+        Self { len: value.len(), start: value }
+    }
+}
+
 /// An ordered map from bytes to bytes. A clone is a snapshot: it is cheap, and later writes do not change it.
 pub trait Table: Clone + Debug + Send + Sync + 'static {
     /// Whether the table counts entries without looking at each.
@@ -15,6 +33,11 @@ pub trait Table: Clone + Debug + Send + Sync + 'static {
 
     /// The value at `key`.
     fn get(&self, key: &[u8]) -> Option<Bytes>;
+
+    /// The head of the value at `key`.
+    fn head(&self, key: &[u8]) -> Option<Head> {
+        self.get(key).map(Head::from)
+    }
 
     /// Whether many recent reads have waited for a disk.
     fn is_cold(&self) -> bool {
@@ -33,9 +56,14 @@ pub trait Table: Clone + Debug + Send + Sync + 'static {
         end: Option<&[u8]>,
     ) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> + use<'t, Self>;
 
+    /// The same entries, with the heads of their values.
+    fn heads<'t>(&'t self, from: &[u8], end: Option<&[u8]>) -> impl Iterator<Item = (Bytes, Head)> + use<'t, Self> {
+        self.range(from, end).map(|(key, value)| (key, value.into()))
+    }
+
     /// How many entries there are from `from` to before `end` (`None`: to the last).
     fn count(&self, from: &[u8], end: Option<&[u8]>) -> u64 {
-        self.range(from, end).count() as u64
+        self.heads(from, end).count() as u64
     }
 
     /// Puts `value` at `key`.

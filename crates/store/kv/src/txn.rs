@@ -128,7 +128,7 @@ impl<T: Table> View<T> {
 
     /// Checks that a put can be done.
     pub(crate) fn can_put(&self, put: &Put) -> Result<(), Refused> {
-        if (put.ignore_value || put.ignore_lease) && self.current(&put.key).is_none() {
+        if (put.ignore_value || put.ignore_lease) && self.current_head(&put.key).is_none() {
             return Err(Refused::KeyNotFound);
         }
         if put.lease.0 != 0 && self.lease(put.lease).is_none() {

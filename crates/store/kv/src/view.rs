@@ -24,9 +24,9 @@ use super::queue::Queues;
 use super::range::When;
 use super::range_tombstone::RangeTombstones;
 use super::ranks::Ranks;
-use super::record::Record;
+use super::record::{Reading, Record};
 use super::share::{self, Owned};
-use super::table::{Table, decoded};
+use super::table::{Head, Table, decoded};
 
 /// The counters beside the table. They are part of the state, so they are equal on all replicas.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -254,10 +254,26 @@ impl<T: Table> View<T> {
     }
 
     pub(crate) fn current_bytes(&self, key: &[u8]) -> Option<Bytes> {
+        self.current_as(key)
+    }
+
+    pub(crate) fn current_head(&self, key: &[u8]) -> Option<Head> {
+        self.current_as(key)
+    }
+
+    fn current_as<R: Reading>(&self, key: &[u8]) -> Option<R> {
         layout::with_joined(&[layout::CURRENT], key, |at| {
-            let is_deleted = |version: &Bytes| self.range_tombstones.over(at, &Record::of(version.clone())).is_some();
-            self.table.get(at).filter(|version| self.range_tombstones.is_empty() || !is_deleted(version))
+            let is_deleted = |version: &R| self.range_tombstones.over(at, &version.summary()).is_some();
+            R::at(&self.table, at).filter(|version| self.range_tombstones.is_empty() || !is_deleted(version))
         })
+    }
+
+    /// The whole record of a present key that has this head.
+    pub(crate) fn complete(&self, key: &[u8], head: Head) -> Bytes {
+        if head.start.len() == head.len {
+            return head.start;
+        }
+        layout::with_joined(&[layout::CURRENT], key, |at| self.table.get(at)).expect("the table has just had its head")
     }
 
     /// The version of a key that the table has as the present one, even if the key is deleted and not buried yet.

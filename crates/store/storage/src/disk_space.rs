@@ -101,6 +101,11 @@ impl DiskSpace {
         (self.free_bytes)(&self.folder) >= bytes.saturating_add(RESERVE_BYTES)
     }
 
+    /// How many bytes are free in addition to the reserve.
+    pub(super) fn room(&self) -> u64 {
+        (self.free_bytes)(&self.folder).saturating_sub(RESERVE_BYTES)
+    }
+
     /// Whether there is space to record that a table is deleted.
     pub(super) fn has_for_deletion(&self) -> bool {
         (self.free_bytes)(&self.folder) >= DELETION_BYTES

@@ -16,6 +16,8 @@ use std::time::{Duration, Instant};
 
 use quorate_runtime::background::{Priority, lower_priority};
 
+use super::LONG_VALUES;
+
 /// The pause between two rounds, in which the log can use the disk.
 const PAUSE: Duration = Duration::from_millis(10);
 /// The pause once no file has grown for as long. Each round lists all files, and most rounds only wait for a merge to begin.
@@ -88,7 +90,9 @@ impl Growing {
         let is_first = self.lengths.is_empty();
         let (mut any, mut lengths) = (false, BTreeMap::new());
         for keyspace in std::fs::read_dir(&self.folder)? {
-            for path in newest_files(&keyspace?.path().join("tables"))? {
+            let keyspace = keyspace?.path();
+            let values = newest_files(&keyspace.join(LONG_VALUES)).into_iter().flatten(); // it may have none
+            for path in newest_files(&keyspace.join("tables"))?.chain(values) {
                 let Ok(length) = path.metadata().map(|file| file.len()) else { continue }; // a merge has removed it
                 if !is_first && length > self.lengths.get(&path).copied().unwrap_or(0) {
                     any = true;
@@ -102,11 +106,12 @@ impl Growing {
     }
 }
 
-fn newest_files(folder: &Path) -> io::Result<impl Iterator<Item = PathBuf>> {
+fn newest_files(folder: &Path) -> io::Result<impl Iterator<Item = PathBuf> + use<>> {
     let files = std::fs::read_dir(folder)?;
     let mut numbers: Vec<u64> = files.filter_map(|file| file.ok()?.file_name().to_str()?.parse().ok()).collect();
     numbers.sort_unstable();
-    Ok(numbers.into_iter().rev().take(NEWEST_COUNT).map(|number| folder.join(number.to_string())))
+    let folder = folder.to_owned();
+    Ok(numbers.into_iter().rev().take(NEWEST_COUNT).map(move |number| folder.join(number.to_string())))
 }
 
 #[cfg(test)]

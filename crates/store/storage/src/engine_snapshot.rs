@@ -5,15 +5,21 @@
 //! them directly. These files never change: merging replaces them by others and deletes each one when no snapshot has it. Dropping the last
 //! snapshot with a file would delete the file, which takes half a second on some disks, so the flusher's thread does that.
 
-use std::sync::{Arc, Weak};
+use std::ops::Bound;
+use std::sync::Weak;
 
+use bytes::{Buf as _, Bytes};
 use fjall::{AbstractTree as _, AnyTree, Database, Keyspace, UserKey, UserValue};
 use lsm_tree::Tree;
 use lsm_tree::table::filter::standard_bloom;
 
 use super::flusher::Shared;
-use super::pieces::{Bounds, Lengths};
+use super::long_values::{SUM_PREFIX, Stored, ValueFiles};
 use super::prefetch::Prefetched;
+use super::{ENTRY_PREFIX, KEY_BYTES_MAX};
+
+/// A range of the engine's keys.
+pub(super) type Bounds = (Bound<Bytes>, Bound<Bytes>);
 
 type Found = Result<Option<UserValue>, fjall::Error>;
 type Entries = Box<dyn DoubleEndedIterator<Item = Result<(UserKey, UserValue), fjall::Error>>>;
@@ -24,6 +30,7 @@ type Range = dyn Fn(&Bounds) -> Entries + Send + Sync;
 struct Files {
     get: Box<Get>,
     range: Box<Range>,
+    values: ValueFiles,
     /// Dropped last, so that no other process opens the folder before obsolete files are deleted.
     _open: Keyspace,
 }
@@ -34,13 +41,18 @@ pub(super) struct EngineSnapshot {
     /// `None` for a blank table.
     files: Option<Files>,
     flusher: Weak<Shared>,
-    pub(super) lengths: Arc<Lengths>,
     pub(super) prefetched: Prefetched,
 }
 
 impl EngineSnapshot {
-    /// A snapshot of `keyspace`. This may wait for the disk. `flusher` deletes the files in the end.
-    pub(super) fn of(database: &Database, keyspace: &Keyspace, flusher: Weak<Shared>) -> Result<Self, fjall::Error> {
+    /// A snapshot of `keyspace`, whose long values are in `values` or have yet to be opened. This may wait for the disk. `flusher` deletes
+    /// the files in the end.
+    pub(super) fn of(
+        database: &Database,
+        keyspace: &Keyspace,
+        values: Option<ValueFiles>,
+        flusher: Weak<Shared>,
+    ) -> Result<Self, fjall::Error> {
         let AnyTree::Standard(tree) = &keyspace.tree else {
             unreachable!("no table stores its values separately from its keys")
         };
@@ -48,52 +60,71 @@ impl EngineSnapshot {
         let snapshot = database.snapshot();
         let seqno = snapshot.seqno();
         let whole = tree.get_version_history_lock().get_version_for_snapshot(seqno);
-        let stored = Arc::new(move |bounds: &Bounds| {
+        let range = move |bounds: &Bounds| {
             let entries = Tree::create_internal_range(whole.clone(), bounds, seqno, None);
             Box::new(entries.map(|entry| Ok(entry.map(|entry| (entry.key.user_key, entry.value))?))) as Entries
-        });
-        let lengths = Arc::new(Lengths::read(&*stored)?);
-        let (version, pieces) = (tree.current_version(), (Arc::clone(&lengths), Arc::clone(&stored)));
+        };
+        let sums = || range(&(Bound::Included(Bytes::from_static(&[SUM_PREFIX])), Bound::Unbounded));
+        let values = values.map_or_else(|| ValueFiles::open(keyspace.path(), sums()), Ok)?;
+        let version = tree.current_version();
         let get = move |key: &[u8]| {
             let hash = standard_bloom::Builder::get_hash(key);
             let runs = version.iter_levels().flat_map(|level| level.iter());
             for table in runs.filter_map(|run| run.get_for_key(key)) {
                 if let Some(entry) = table.get(key, seqno, hash)? {
-                    let value = (!entry.is_tombstone()).then_some(entry.value);
-                    return value.map(|value| pieces.0.complete(key, value, &*pieces.1)).transpose();
+                    return Ok((!entry.is_tombstone()).then_some(entry.value));
                 }
             }
             Ok(None)
         };
-        let for_range = Arc::clone(&lengths);
-        let range = move |bounds: &Bounds| {
-            let entries = stored(bounds);
-            if for_range.is_empty() {
-                return entries;
-            }
-            let (lengths, stored) = (Arc::clone(&for_range), Arc::clone(&stored));
-            Box::new(entries.map(move |entry| {
-                let (key, value) = entry?;
-                let value = lengths.complete(&key, value, &*stored)?;
-                Ok((key, value))
-            })) as Entries
-        };
-        let files = Files { get: Box::new(get), range: Box::new(range), _open: keyspace.clone() };
-        Ok(Self { files: Some(files), flusher, lengths, prefetched: Prefetched::default() })
+        let files = Files { get: Box::new(get), range: Box::new(range), values, _open: keyspace.clone() };
+        Ok(Self { files: Some(files), flusher, prefetched: Prefetched::default() })
     }
 
-    /// The value of the engine's key `key`.
-    pub(super) fn get(&self, key: &[u8]) -> Result<Option<UserValue>, fjall::Error> {
-        self.files.as_ref().map_or(Ok(None), |files| (files.get)(key))
+    /// What the engine holds for its key `key`.
+    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Stored>, fjall::Error> {
+        let found = self.files.as_ref().map_or(Ok(None), |files| (files.get)(key))?;
+        Ok(found.map(|value| Stored::of_entry(value.into())))
     }
 
-    /// The entries within `bounds`, in the order of their keys.
+    /// The table's entries within `bounds`, in order, and with the table's keys.
     pub(super) fn range(
         &self,
         bounds: &Bounds,
-    ) -> impl DoubleEndedIterator<Item = Result<(UserKey, UserValue), fjall::Error>> + use<> {
+    ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Stored), fjall::Error>> + use<> {
         let none = || Box::new(std::iter::empty()) as Entries;
-        self.files.as_ref().map_or_else(none, |files| (files.range)(bounds))
+        self.files.as_ref().map_or_else(none, |files| (files.range)(bounds)).map(|entry| {
+            let (key, value) = entry?;
+            let mut key = Bytes::from(key);
+            key.advance(1);
+            Ok((key, Stored::of_entry(value.into())))
+        })
+    }
+
+    pub(super) fn values(&self) -> &ValueFiles {
+        static NONE: ValueFiles = ValueFiles::NONE;
+        self.files.as_ref().map_or(&NONE, |files| &files.values)
+    }
+
+    /// Reads a value if it lies apart.
+    pub(super) fn whole(&self, value: Stored) -> Result<Bytes, fjall::Error> {
+        match value {
+            Stored::Whole(value) => Ok(value),
+            Stored::Apart(reference) => self.values().read(&reference),
+        }
+    }
+
+    /// The value of the engine's key `key`.
+    pub(super) fn get_whole(&self, key: &[u8]) -> Result<Option<Bytes>, fjall::Error> {
+        self.get(key)?.map(|value| self.whole(value)).transpose()
+    }
+
+    /// Reads every long value.
+    pub(super) fn verify_values(&self) -> Result<(), fjall::Error> {
+        if self.values().is_empty() {
+            return Ok(());
+        }
+        self.range(&entry_bounds(&[], None)).try_for_each(|entry| self.whole(entry?.1).map(drop))
     }
 }
 
@@ -103,4 +134,21 @@ impl Drop for EngineSnapshot {
             flusher.free_later([files]);
         }
     }
+}
+
+/// The engine's key for a key of a table.
+pub(super) fn entry_key(key: &[u8]) -> Bytes {
+    [&[ENTRY_PREFIX], key].concat().into()
+}
+
+/// The range in the engine's keys. The engine accepts no bound that is much longer than a key. So a longer bound is cut to the length of
+/// the longest key: a key that comes after the cut bound also comes after the whole one.
+pub(super) fn entry_bounds(from: &[u8], end: Option<&[u8]>) -> Bounds {
+    let cut = |key: &[u8]| key.get(..KEY_BYTES_MAX).filter(|_| key.len() > KEY_BYTES_MAX).map(entry_key);
+    let lower = cut(from).map_or_else(|| Bound::Included(entry_key(from)), Bound::Excluded);
+    let upper = match end {
+        None => Bound::Excluded(Bytes::from_static(&[ENTRY_PREFIX + 1])),
+        Some(end) => cut(end).map_or_else(|| Bound::Excluded(entry_key(end)), Bound::Included),
+    };
+    (lower, upper)
 }

@@ -14,13 +14,13 @@ use quorate_model::codec::Wire;
 
 use super::disk_space::{DiskSpace, POLL_INTERVAL};
 use super::early_sync::EarlySync;
-use super::engine_snapshot::EngineSnapshot;
+use super::engine_snapshot::{EngineSnapshot, entry_bounds, entry_key};
 use super::generations::Generations;
-use super::merge::{BoxedSource, End, Merge};
-use super::pieces::Splitter;
+use super::long_values::{Cleaner, Stored, ValueFiles, Writer};
+use super::merge::{BoxedSource, Change, End, Merge, changes_of};
 use super::prefetch::Coldness;
 use super::resident::Allowance;
-use super::{ENTRY_PREFIX, MARKER_KEY, StoreError, engine_error};
+use super::{MARKER_KEY, StoreError, engine_error};
 use quorate_metrics::Histogram;
 use quorate_runtime::background::{Priority, lower_priority};
 
@@ -58,6 +58,7 @@ pub(super) struct StoredTable {
     flushed: AtomicU64,
     published: Mutex<Published>,
     pub(super) coldness: Arc<Coldness>,
+    cleaner: Mutex<Cleaner>,
 }
 
 /// The last durable checkpoint of a table.
@@ -87,6 +88,7 @@ impl StoredTable {
             flushed: AtomicU64::new(0),
             published: Mutex::new(published),
             coldness: Arc::default(),
+            cleaner: Mutex::default(),
         }
     }
 
@@ -117,8 +119,8 @@ pub(super) struct Shared {
     /// Whether the failure may be gone after a restart.
     pub(super) is_transient: AtomicBool,
     pub(super) is_condemned: AtomicBool,
-    /// Whether long values are written in pieces.
-    pub(super) may_split: AtomicBool,
+    /// Whether long values are written apart from their entries.
+    pub(super) may_separate: AtomicBool,
     early_sync: EarlySync,
     pub(super) commit_time: Histogram,
     /// How many runs waited to be merged when the last run was added.
@@ -127,7 +129,7 @@ pub(super) struct Shared {
     pub(super) allowance: Arc<Allowance>,
     /// The thread that merges a table to free space.
     reclaiming: Mutex<Option<JoinHandle<()>>>,
-    /// How often a table was merged to free space.
+    /// See [`Store::reclaimed`](super::Store::reclaimed).
     pub(super) reclaimed: AtomicU64,
 }
 
@@ -156,7 +158,7 @@ impl Flusher {
             failed: OnceLock::new(),
             is_transient: AtomicBool::new(false),
             is_condemned: AtomicBool::new(false),
-            may_split: AtomicBool::new(false),
+            may_separate: AtomicBool::new(false),
             early_sync: EarlySync::start(Path::new(&*folder)),
             commit_time: Histogram::default(),
             run_count: AtomicU64::new(0),
@@ -213,15 +215,22 @@ impl Shared {
         self.wake.notify_one();
     }
 
-    /// A snapshot of `keyspace`. This may wait for the disk.
-    pub(super) fn snapshot(self: &Arc<Self>, keyspace: &Keyspace) -> Result<Arc<EngineSnapshot>, fjall::Error> {
-        EngineSnapshot::of(&self.database, keyspace, Arc::downgrade(self)).map(Arc::new)
+    /// See [`EngineSnapshot::of`].
+    pub(super) fn snapshot(
+        self: &Arc<Self>,
+        keyspace: &Keyspace,
+        values: Option<ValueFiles>,
+    ) -> Result<Arc<EngineSnapshot>, fjall::Error> {
+        EngineSnapshot::of(&self.database, keyspace, values, Arc::downgrade(self)).map(Arc::new)
     }
 
     /// Records a failure, unless there was one before. Returns the first one.
     pub(super) fn fail(&self, error: &fjall::Error) -> &str {
         self.failed.get_or_init(|| {
             let error = engine_error(&self.folder, error);
+            if matches!(error, StoreError::Damaged { .. }) {
+                crate::verify::suspect(Path::new(&*self.folder));
+            }
             self.is_transient.store(matches!(error, StoreError::Full(_) | StoreError::Merge(_)), Ordering::Relaxed);
             error.to_string()
         })
@@ -315,34 +324,26 @@ impl Shared {
         if !self.wait_until(may_write)? {
             return Ok(false);
         }
-        self.early_sync.wake();
-        let mut run = keyspace.start_ingestion()?;
-        if let Some(marker) = &newest.marker {
-            run.write(MARKER_KEY, marker.to_bytes())?;
+        let before = stored.published().snapshot;
+        let mut cleaner = stored.cleaner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut moved = Some(Vec::new());
+        if cleaner.review(before.values(), keyspace.disk_space()) {
+            let entries = before.range(&entry_bounds(&cleaner.next_key, None));
+            moved = cleaner.choose(entries, bytes, self.disk_space.room().saturating_sub(bytes) / 2)?;
         }
-        let mut merge =
-            Merge::new(layers.iter().rev().map(|layer| Box::new(layer.changes.range(&[], None)) as BoxedSource<'_>));
-        let mut rate_limit = RateLimit::new(layers);
-        let lengths = Arc::clone(&stored.published().snapshot.lengths);
-        let mut splitter = Splitter::new(&lengths, self.may_split.load(Ordering::Relaxed));
-        let mut write = |key: Bytes, value: Option<Bytes>| match value {
-            Some(value) => run.write(key, value),
-            None => run.write_tombstone(key),
-        };
-        while let Some((key, value)) = merge.next_change(End::Front) {
-            self.throttle(&mut rate_limit);
-            write(entry_key(&key), splitter.split(&key, value))?;
-        }
-        splitter.after_entries.into_iter().try_for_each(|(key, value)| write(key, value))?;
-        let began = Instant::now();
-        run.finish()?;
-        self.commit_time.observe(began.elapsed());
+        let has_room = moved.is_some();
+        let may_separate = self.may_separate.load(Ordering::Relaxed);
+        let writer = Writer::new(keyspace.path(), before.values(), &cleaner.files, may_separate);
+        let values = self.write_run(keyspace, layers, moved.unwrap_or_default(), &before, writer)?;
+        let has_obsolete = before.values().give_way_to(&values);
+        let is_cleaning = cleaner.review(&values, keyspace.disk_space()) && has_room;
         // The engine drops old versions of the table only when it merges, and these versions keep obsolete files. So this drops them.
         let needed_from = self.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
         keyspace.tree.get_version_history_lock().maintenance(keyspace.path(), needed_from)?;
-        let snapshot = self.snapshot(keyspace)?;
+        let snapshot = self.snapshot(keyspace, Some(values))?;
         let published = Published { number: newest.number, snapshot, marker: newest.marker.clone() };
         *stored.published.lock().unwrap_or_else(PoisonError::into_inner) = published;
+        self.reclaimed.fetch_add((has_obsolete || is_cleaning).into(), Ordering::Relaxed);
         // Release: a thread that reads the new number also sees what was published before.
         stored.flushed.store(newest.number, Ordering::Release);
         self.run_count.store(keyspace.tree.l0_run_count() as u64, Ordering::Relaxed);
@@ -350,6 +351,45 @@ impl Shared {
         self.reclaim_if_due(keyspace);
         self.check_merges()?;
         Ok(true)
+    }
+
+    /// Writes the changes of `layers`, and the `moved` entries that these leave alone, as a durable run on top of `before`.
+    fn write_run(
+        &self,
+        keyspace: &Keyspace,
+        layers: &[Arc<Layer>],
+        moved: Vec<Change>,
+        before: &EngineSnapshot,
+        mut values: Writer<'_>,
+    ) -> Result<ValueFiles, fjall::Error> {
+        self.early_sync.wake();
+        let mut run = keyspace.start_ingestion()?;
+        if let Some(marker) = layers.last().and_then(|newest| newest.marker.as_ref()) {
+            run.write(MARKER_KEY, marker.to_bytes())?;
+        }
+        let mut rate_limit = RateLimit::new(layers, moved.len());
+        let changes = layers.iter().rev().map(|layer| changes_of(&layer.changes, &[], None));
+        let mut merge = Merge::new(changes.chain([Box::new(moved.into_iter()) as BoxedSource<'_>]));
+        let mut write = |key: Bytes, value: Option<Bytes>| match value {
+            Some(value) => run.write(key, value),
+            None => run.write_tombstone(key),
+        };
+        while let Some((key, value)) = merge.next_change(End::Front) {
+            self.throttle(&mut rate_limit);
+            let key = entry_key(&key);
+            if !before.values().is_empty()
+                && let Some(Stored::Apart(old)) = before.get(&key)?
+            {
+                values.release(&old)?;
+            }
+            write(key, value.map(|value| values.entry(value)).transpose()?)?;
+        }
+        let began = Instant::now();
+        let (files, sums) = values.finish()?;
+        sums.into_iter().try_for_each(|(key, sum)| write(key, sum))?;
+        run.finish()?;
+        self.commit_time.observe(began.elapsed());
+        Ok(files)
     }
 }
 
@@ -375,9 +415,9 @@ struct RateLimit {
 }
 
 impl RateLimit {
-    fn new(layers: &[Arc<Layer>]) -> Self {
+    fn new(layers: &[Arc<Layer>], moved_count: usize) -> Self {
         let spread = layers.iter().map(|layer| layer.collected_in).sum::<Duration>() / 2;
-        let entry_count = layers.iter().map(|layer| layer.changes.change_count()).sum();
+        let entry_count = layers.iter().map(|layer| layer.changes.change_count()).sum::<usize>() + moved_count;
         Self { began: Instant::now(), spread: spread.min(SPREAD_MAX), entry_count, written_count: 0 }
     }
 
@@ -398,9 +438,4 @@ fn take_one_table(waiting: &mut Waiting) -> Option<(Arc<StoredTable>, Vec<Arc<La
     let (taken, left): (Waiting, Waiting) = waiting.drain(..).partition(|(owner, _)| Arc::ptr_eq(owner, &stored));
     *waiting = left;
     Some((stored, taken.into_iter().map(|(_, layer)| layer).collect()))
-}
-
-/// The engine's key for a key of a table.
-pub(super) fn entry_key(key: &[u8]) -> Bytes {
-    [&[ENTRY_PREFIX], key].concat().into()
 }

@@ -13,7 +13,7 @@
 //! A read looks into the overlay, the layers and the engine, newest first. A clone of a table keeps the state of all three, so it is a
 //! snapshot, whatever is written meanwhile. No read waits for a write of the engine (`engine_snapshot`).
 //! A small table answers most reads from a copy in memory (`resident`), and a large one fetches keys ahead (`prefetch`).
-//! A long value lies apart from its entry (`pieces`).
+//! A long value lies apart from its entry (`long_values`).
 //!
 //! *A crash leaves the last finished checkpoint or the one before it, never a part of one.* (1) Only the `flusher` writes to the engine,
 //! one checkpoint at a time and in order. (2) A checkpoint is one sorted run, whose first key is the marker with the checkpoint's index.
@@ -24,15 +24,12 @@
 //!
 //! A copy from another node is written beside the table that it will replace (`generations`).
 //!
-//! Everything that is read from disk is verified: each block has a 128-bit checksum. If a block does not pass, the process ends instead of
-//! returning it.
+//! Everything that is read from disk is verified: each block has a 128-bit checksum, and each long value one of 64 bits. If one does not pass,
+//! the process ends instead of returning it.
 //!
 //! *Why this engine.* Measured with 1,000,000 entries of 64 + 256 bytes, in checkpoints of 100,000: sorted runs into fjall 3 take 1.8 us of
 //! CPU for an entry and 273 MB of disk; transactions of sorted inserts into redb 4 take 10.6 us and 866 MB. A random read from disk takes
 //! 9.6 us with fjall and 6.4 us with redb, but redb does not verify the pages that it reads.
-//!
-//! Rejected: the engine's own separation of large values. It reads them under the lock that its writer holds during a sync, so a read could
-//! stop the renewal of leases. And earlier releases cannot open such files.
 
 mod disk_space;
 mod early_sync;
@@ -41,9 +38,9 @@ mod excess_runs;
 mod flusher;
 mod generations;
 mod keyspace_list;
+mod long_values;
 mod merge;
 mod partitions;
-mod pieces;
 mod prefetch;
 mod reclaim;
 mod resident;
@@ -64,11 +61,13 @@ use quorate_model::Feature;
 use quorate_model::codec::{DecodeError, Wire};
 use rustix::process::{Resource, getrlimit};
 
+pub use long_values::LONG_VALUES;
 pub use table::DiskTable;
 
 use disk_space::{DiskSpace, MergeGate};
 use flusher::{Flusher, Marker, StoredTable};
 use generations::Generations;
+use long_values::Damage;
 use quorate_metrics::Distribution;
 use resident::Allowance;
 
@@ -188,7 +187,9 @@ impl Store {
         }
         excess_runs::repair(path).map_err(|error| engine_error(&folder, &error))?;
         verify::check(path)?;
-        verify::check_suspect(path)?;
+        if verify::is_suspect(path) {
+            verify::check_whole(path)?;
+        }
         let merge_gate: Arc<dyn Factory> = Arc::new(MergeGate(Arc::clone(&disk_space)));
         let builder = Database::builder(path)
             .worker_threads(1) // the thread that merges runs
@@ -216,7 +217,7 @@ impl Store {
 
     /// Lets the store write what the cluster's feature level allows. Until then it writes what the previous release can read.
     pub fn follow_level(&self, level: u32) {
-        self.flusher.shared.may_split.fetch_or(Feature::RequestLimits.is_on(level), Ordering::Relaxed);
+        self.flusher.shared.may_separate.fetch_or(Feature::LongValues.is_on(level), Ordering::Relaxed);
     }
 
     /// Why the store has failed; `None` if it has not. The node must end after a failure.
@@ -274,8 +275,8 @@ impl Store {
             && shared.reclaiming().as_ref().is_none_or(|thread| thread.is_finished())
     }
 
-    /// How often all files of a table were merged to free space. The old files are deleted when no snapshot holds them. A table itself
-    /// releases them in the checkpoint after the next one.
+    /// Rises whenever further checkpoints would free space: they empty files of long values, and release files that were given up. Such a
+    /// file is deleted when no snapshot holds it, and a table itself releases it in the checkpoint after the next one.
     #[must_use]
     pub fn reclaimed(&self) -> u64 {
         self.flusher.shared.reclaimed.load(Ordering::Relaxed)
@@ -290,7 +291,7 @@ impl Store {
     /// Opens the table `name`, or creates it. Open a table only once; its clones are snapshots.
     ///
     /// # Errors
-    /// If the engine fails or another version wrote the table.
+    /// If the engine fails, the table is damaged, or another version wrote it.
     pub fn table(&self, name: &str) -> Result<DiskTable, StoreError> {
         let shared = &self.flusher.shared;
         let failed = |error| engine_error(&shared.folder, &error);
@@ -298,9 +299,13 @@ impl Store {
         let generations = Arc::new(generations);
         let mut stored = StoredTable::blank(Arc::downgrade(&generations), generation);
         if let Some(keyspace) = keyspace {
-            let snapshot = shared.snapshot(&keyspace).map_err(failed)?;
-            let marker = snapshot.get(MARKER_KEY).map_err(failed)?;
-            let marker = marker.map(|bytes| Marker::from_bytes(bytes.into())).transpose();
+            let snapshot = shared.snapshot(&keyspace, None).map_err(failed)?;
+            let folder = Path::new(&*shared.folder);
+            if verify::is_suspect(folder) {
+                snapshot.verify_values().map_err(failed)?;
+                verify::acquit(folder);
+            }
+            let marker = snapshot.get_whole(MARKER_KEY).map_err(failed)?.map(Marker::from_bytes).transpose();
             let marker = marker.map_err(|error| StoreError::Marker(shared.folder.to_string(), error))?;
             stored = stored.with(keyspace, snapshot, marker);
         }
@@ -311,6 +316,11 @@ impl Store {
 /// Converts an error of the engine. Searches for the damaged file if the error may come from damage.
 fn engine_error(folder: &str, error: &fjall::Error) -> StoreError {
     let engine = |message: String| StoreError::Engine(folder.to_owned(), message);
+    if let fjall::Error::Io(error) = error
+        && let Some(Damage { file, what }) = error.get_ref().and_then(|cause| cause.downcast_ref())
+    {
+        return verify::damaged(Path::new(folder), file, what);
+    }
     match error {
         fjall::Error::Locked => StoreError::Locked(folder.to_owned()),
         fjall::Error::Io(error) | fjall::Error::Storage(fjall::LsmError::Io(error))

@@ -2,11 +2,19 @@
 //! removed entries are skipped.
 
 use bytes::Bytes;
+use quorate_kv::Overlay;
+
+use super::long_values::Stored;
 
 /// A change of a key: its new value, or `None` if it was removed.
-pub(super) type Change = (Bytes, Option<Bytes>);
+pub(super) type Change = (Bytes, Option<Stored>);
 
 pub(super) type BoxedSource<'a> = Box<dyn DoubleEndedIterator<Item = Change> + 'a>;
+
+/// The changes of `overlay` from `from` to before `end`.
+pub(super) fn changes_of<'a>(overlay: &'a Overlay, from: &[u8], end: Option<&[u8]>) -> BoxedSource<'a> {
+    Box::new(overlay.range(from, end).map(|(key, value)| (key, value.map(Stored::Whole))))
+}
 
 /// The end from which changes are read.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -73,7 +81,7 @@ impl<'a> Merge<'a> {
         Some(change)
     }
 
-    fn next_entry(&mut self, end: End) -> Option<(Bytes, Bytes)> {
+    fn next_entry(&mut self, end: End) -> Option<(Bytes, Stored)> {
         if let ([Source { iter, ahead: [None, None] }], End::Front) = (&mut self.sources[..], end) {
             return iter.find_map(|(key, value)| Some((key, value?)));
         }
@@ -82,7 +90,7 @@ impl<'a> Merge<'a> {
 }
 
 impl Iterator for Merge<'_> {
-    type Item = (Bytes, Bytes);
+    type Item = (Bytes, Stored);
 
     fn next(&mut self) -> Option<Self::Item> {
         self.next_entry(End::Front)
@@ -126,9 +134,10 @@ mod tests {
             let mut expected: std::collections::VecDeque<(Bytes, Bytes)> =
                 whole.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
             let sources = layers.iter().map(|layer| {
-                Box::new(layer.iter().map(|(key, value)| (key.clone(), value.clone()))) as BoxedSource<'_>
+                Box::new(layer.iter().map(|(key, value)| (key.clone(), value.clone().map(Stored::Whole))))
+                    as BoxedSource<'_>
             });
-            let mut merge = Merge::new(sources);
+            let mut merge = Merge::new(sources).map(|(key, value)| (key, value.head().start));
             loop {
                 let (got, wanted) = if rng.random_bool(0.5) {
                     (merge.next(), expected.pop_front())

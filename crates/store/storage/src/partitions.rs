@@ -41,7 +41,7 @@ mod tests {
     use quorate_kv::Table as _;
 
     use super::*;
-    use crate::flusher::entry_key;
+    use crate::engine_snapshot::entry_key;
     use crate::{Store, StoreOptions};
 
     #[test]

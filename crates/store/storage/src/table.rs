@@ -1,20 +1,19 @@
 //! A table on disk. Changes that are not on disk are in memory.
 
 use std::fmt;
-use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use bytes::{Buf as _, Bytes};
-use quorate_kv::{Overlay, Table};
+use bytes::Bytes;
+use quorate_kv::{Head, Overlay, Table};
 use quorate_runtime::host::StoreFailure;
 
-use super::engine_snapshot::EngineSnapshot;
-use super::flusher::{Flusher, Layer, Marker, StoredTable, entry_key};
+use super::engine_snapshot::{EngineSnapshot, entry_bounds, entry_key};
+use super::flusher::{Flusher, Layer, Marker, StoredTable};
 use super::generations::Generations;
-use super::merge::{BoxedSource, Merge};
-use super::pieces::Bounds;
+use super::long_values::Stored;
+use super::merge::{BoxedSource, Merge, changes_of};
 use super::resident::{Allowance, Resident};
 use super::{ENTRY_PREFIX, KEY_BYTES_MAX, prefetch};
 
@@ -162,11 +161,19 @@ impl DiskTable {
         std::panic::resume_unwind(Box::new(StoreFailure(self.flusher.shared.fail(error).to_owned())))
     }
 
-    /// The value of `key` at the last checkpoint.
-    fn get_checkpointed(&self, key: &[u8]) -> Option<Bytes> {
+    fn find(&self, key: &[u8]) -> Option<Stored> {
+        let in_memory = match self.resident_for(key) {
+            Some(entries) => Some(entries.get(key)?),
+            None => self.overlay.get(key),
+        };
+        in_memory.map_or_else(|| self.find_checkpointed(key), |value| value.clone().map(Stored::Whole))
+    }
+
+    /// What `key` had at the last checkpoint.
+    fn find_checkpointed(&self, key: &[u8]) -> Option<Stored> {
         for layer in self.layers.iter().rev() {
             if let Some(change) = layer.changes.get(key) {
-                return change.clone();
+                return change.clone().map(Stored::Whole);
             }
         }
         if key.len() > KEY_BYTES_MAX {
@@ -175,9 +182,37 @@ impl DiskTable {
         if self.is_cold()
             && let Some(found) = self.snapshot.prefetched.take(key)
         {
-            return found;
+            return found.map(Stored::Whole);
         }
-        with_entry_key(key, |key| self.read(self.stored.coldness.time(|| self.snapshot.get(key)))).map(Bytes::from)
+        with_entry_key(key, |key| self.read(self.stored.coldness.time(|| self.snapshot.get(key))))
+    }
+
+    fn whole(&self, value: Stored) -> Bytes {
+        match value {
+            Stored::Whole(value) => value,
+            apart @ Stored::Apart(_) => self.read(self.stored.coldness.time(|| self.snapshot.whole(apart))),
+        }
+    }
+
+    fn entries(&self, from: &[u8], end: Option<&[u8]>) -> Merge<'_> {
+        let mut sources: Vec<BoxedSource<'_>> = Vec::new();
+        if let Some(entries) = self.resident_for(from).filter(|_| end.is_some_and(|end| end <= Resident::END)) {
+            sources.push(changes_of(entries, from, end));
+        } else if end.is_none_or(|end| from < end) {
+            for changes in std::iter::once(&self.overlay).chain(self.layers.iter().rev().map(|layer| &layer.changes)) {
+                sources.push(changes_of(changes, from, end));
+            }
+            let range = self.snapshot.range(&entry_bounds(from, end));
+            let mut began = Some(Instant::now());
+            sources.push(Box::new(range.map(move |entry| {
+                if let Some(began) = began.take() {
+                    self.stored.coldness.on_read(began.elapsed() / READS_PER_SEEK);
+                }
+                let (key, value) = self.read(entry);
+                (key, Some(value))
+            })));
+        }
+        Merge::new(sources)
     }
 
     fn read<T>(&self, result: Result<T, fjall::Error>) -> T {
@@ -189,10 +224,11 @@ impl DiskTable {
 
 impl Table for DiskTable {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
-        match self.resident_for(key) {
-            Some(entries) => entries.get(key)?.clone(),
-            None => self.overlay.get(key).cloned().unwrap_or_else(|| self.get_checkpointed(key)),
-        }
+        self.find(key).map(|value| self.whole(value))
+    }
+
+    fn head(&self, key: &[u8]) -> Option<Head> {
+        self.find(key).map(Stored::head)
     }
 
     fn is_cold(&self) -> bool {
@@ -209,7 +245,7 @@ impl Table for DiskTable {
         prefetch::begin(move || {
             // The real read meets any error again.
             if let Some(snapshot) = snapshot.upgrade()
-                && let Ok(found) = coldness.time(|| snapshot.get(&key))
+                && let Ok(found) = coldness.time(|| snapshot.get_whole(&key))
             {
                 snapshot.prefetched.insert(key.slice(1..), found.as_deref());
             }
@@ -221,26 +257,11 @@ impl Table for DiskTable {
         from: &[u8],
         end: Option<&[u8]>,
     ) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> + use<'t> {
-        let mut sources: Vec<BoxedSource<'_>> = Vec::new();
-        if let Some(entries) = self.resident_for(from).filter(|_| end.is_some_and(|end| end <= Resident::END)) {
-            sources.push(Box::new(entries.range(from, end)));
-        } else if end.is_none_or(|end| from < end) {
-            for changes in std::iter::once(&self.overlay).chain(self.layers.iter().rev().map(|layer| &layer.changes)) {
-                sources.push(Box::new(changes.range(from, end)));
-            }
-            let range = self.snapshot.range(&entry_bounds(from, end));
-            let mut began = Some(Instant::now());
-            sources.push(Box::new(range.map(move |entry| {
-                if let Some(began) = began.take() {
-                    self.stored.coldness.on_read(began.elapsed() / READS_PER_SEEK);
-                }
-                let (key, value) = self.read(entry);
-                let mut key = Bytes::from(key);
-                key.advance(1);
-                (key, Some(Bytes::from(value)))
-            })));
-        }
-        Merge::new(sources)
+        self.entries(from, end).map(|(key, value)| (key, self.whole(value)))
+    }
+
+    fn heads<'t>(&'t self, from: &[u8], end: Option<&[u8]>) -> impl Iterator<Item = (Bytes, Head)> + use<'t> {
+        self.entries(from, end).map(|(key, value)| (key, value.head()))
     }
 
     fn insert(&mut self, key: Bytes, value: Bytes) {
@@ -254,7 +275,7 @@ impl Table for DiskTable {
     fn remove(&mut self, key: &[u8]) {
         // An entry that was inserted after the last checkpoint is removed without a trace. Otherwise a client that repeatedly takes the
         // first entry, as of a queue, would pass the removals of all entries before it each time.
-        if matches!(self.overlay.get(key), Some(Some(_))) && self.get_checkpointed(key).is_none() {
+        if matches!(self.overlay.get(key), Some(Some(_))) && self.find_checkpointed(key).is_none() {
             self.change_resident(key, None);
             self.overlay.forget(key);
         } else {
@@ -325,22 +346,12 @@ impl fmt::Debug for DiskTable {
 /// `None` if the entries do not fit, or cannot be read. The first request for a damaged one reports that.
 fn read_resident(snapshot: &EngineSnapshot, allowance: &Arc<Allowance>) -> Option<Resident> {
     let mut resident = Resident::new(allowance);
-    let mut entries = snapshot.range(&entry_bounds(Resident::FROM, Some(Resident::END)));
-    let fits = entries
-        .all(|entry| entry.is_ok_and(|(key, value)| resident.change(&key[1..], Some(Bytes::copy_from_slice(&value)))));
-    fits.then_some(resident)
-}
-
-/// The range in the engine's keys. The engine accepts no bound that is much longer than a key. So a longer bound is cut to the length of
-/// the longest key: a key that comes after the cut bound also comes after the whole one.
-fn entry_bounds(from: &[u8], end: Option<&[u8]>) -> Bounds {
-    let cut = |key: &[u8]| key.get(..KEY_BYTES_MAX).filter(|_| key.len() > KEY_BYTES_MAX).map(entry_key);
-    let lower = cut(from).map_or_else(|| Bound::Included(entry_key(from)), Bound::Excluded);
-    let upper = match end {
-        None => Bound::Excluded(Bytes::from_static(&[ENTRY_PREFIX + 1])),
-        Some(end) => cut(end).map_or_else(|| Bound::Excluded(entry_key(end)), Bound::Included),
-    };
-    (lower, upper)
+    for entry in snapshot.range(&entry_bounds(Resident::FROM, Some(Resident::END))) {
+        let (key, value) = entry.ok()?;
+        let value = Bytes::copy_from_slice(&snapshot.whole(value).ok()?);
+        resident.change(&key, Some(value)).then_some(())?;
+    }
+    Some(resident)
 }
 
 /// Shorter keys are looked up without an allocation.

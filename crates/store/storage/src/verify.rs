@@ -76,17 +76,17 @@ pub(super) fn suspect(folder: &Path) {
     }
 }
 
-/// Verifies whole tables if a read has failed before this start.
-pub(super) fn check_suspect(folder: &Path) -> Result<(), StoreError> {
-    let mark = folder.join(SUSPECT);
-    if mark.exists() {
-        check_whole(folder)?;
-        let _ = std::fs::remove_file(mark); // if it stays, the next start verifies again
-    }
-    Ok(())
+/// Whether a read has failed before this start.
+pub(super) fn is_suspect(folder: &Path) -> bool {
+    folder.join(SUSPECT).exists()
 }
 
-fn damaged(folder: &Path, file: &Path, what: &str) -> StoreError {
+/// All of the store has passed its checksums.
+pub(super) fn acquit(folder: &Path) {
+    let _ = std::fs::remove_file(folder.join(SUSPECT)); // if it stays, the next start verifies again
+}
+
+pub(super) fn damaged(folder: &Path, file: &Path, what: &str) -> StoreError {
     let name = file.strip_prefix(folder).unwrap_or(file).display().to_string();
     StoreError::Damaged { folder: folder.display().to_string(), file: name, what: what.to_owned() }
 }

@@ -24,6 +24,7 @@ fn open(folder: &TempDir) -> DiskTable {
 
 fn open_path(folder: &Path) -> DiskTable {
     let store = Store::open(folder, &StoreOptions::default()).expect("the store opens");
+    store.follow_level(quorate_model::LEVEL_MAX);
     store.table("main").expect("the table opens")
 }
 
@@ -167,7 +168,8 @@ const CHECKPOINT_EVERY: u64 = 300;
 fn change_at(index: u64) -> (Bytes, Option<Bytes>) {
     let mut rng = ChaCha8Rng::seed_from_u64(index);
     let key = Bytes::from(format!("key {}", rng.random_range(0..2_000)));
-    let value = rng.random_bool(0.8).then(|| Bytes::from(vec![index as u8; rng.random_range(0..400)]));
+    let len_max = if rng.random_bool(0.1) { 20_000 } else { 400 };
+    let value = rng.random_bool(0.8).then(|| Bytes::from(vec![index as u8; rng.random_range(0..len_max)]));
     (key, value)
 }
 

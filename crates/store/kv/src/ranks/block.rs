@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use crate::budget::{PAGES_AT_ONCE, pages};
 use crate::command::LeaseId;
-use crate::record::Record;
+use crate::record::Summary;
 use crate::tree::Weighed;
 
 /// A block with more keys is split. Tests use a small number, so that they have blocks.
@@ -19,7 +19,7 @@ pub(crate) struct Counted {
 }
 
 impl Counted {
-    pub fn of(version: &Record) -> Self {
+    pub fn of(version: &Summary) -> Self {
         Self { lease: version.lease(), pages: pages(version.value_bytes()) }
     }
 }

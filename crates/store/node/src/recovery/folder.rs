@@ -6,18 +6,19 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use quorate_storage::LONG_VALUES;
 
 /// Files are copied in blocks of this size. Blocks of zeros are left out, so space that was allocated and never written takes no space in
 /// the copy.
 const BLOCK_BYTES: usize = 64 << 10;
 
-/// The subfolder of the storage engine whose files are written once, and deleted after they were merged.
-const IMMUTABLE: &str = "tables";
+/// The subfolders of a store whose files do not change while a copy shares them.
+const IMMUTABLE: [&str; 2] = ["tables", LONG_VALUES];
 
 /// Copies the folder of a store. Files that never change become hard links, so copying a large store takes hardly any time or space.
 pub fn copy_store(from: &Path, to: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(to).with_context(|| format!("cannot make {}", to.display()))?;
-    let is_immutable = from.file_name().is_some_and(|name| name == IMMUTABLE);
+    let is_immutable = from.file_name().is_some_and(|name| IMMUTABLE.iter().any(|folder| name == *folder));
     for entry in fs::read_dir(from).with_context(|| format!("cannot read {}", from.display()))? {
         let path = entry?.path();
         let target = to.join(path.file_name().expect("an entry of a folder has a name"));
@@ -56,6 +57,12 @@ pub fn sync(folder: &Path) -> io::Result<()> {
         if path.is_dir() { sync(&path)? } else { File::open(&path)?.sync_all()? }
     }
     File::open(folder)?.sync_all()
+}
+
+/// Whether a store below `folder` has files of long values, which the previous release cannot read.
+pub fn has_long_values(folder: &Path) -> bool {
+    let mut paths = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    paths.any(|path| path.ends_with(LONG_VALUES) || has_long_values(&path))
 }
 
 /// The time of the last write to any file in `folder`, in seconds since 1970; 0 if there is no file.

@@ -20,6 +20,7 @@ use quorate_protocols::gossip::push_pull::{self, Entry, Replica, ReplicaOptions,
 use quorate_runtime::clock;
 use serde::Serialize;
 
+use super::folder::has_long_values;
 use super::keyspace::Salvage;
 use super::new_store::{Bump, Largest, NewStore, check_key};
 use super::replacement::{DraftFolder, check_empty, finish_replacement, sync_name};
@@ -234,10 +235,6 @@ impl NewCluster {
     pub fn finish(mut self, auth: Auth) -> anyhow::Result<Restored> {
         let mut state = self.system.state().clone();
         state.level = state.level.max(self.store.view().level()); // nodes that join must support the features that the data uses
-        let allows_long = self.config.feature_level_max.is_none_or(|max| Feature::RequestLimits.is_on(max));
-        if allows_long && self.store.largest().bytes > quorate_kv::budget::VALUE_BYTES_MAX as u64 {
-            state.level = state.level.max(Feature::RequestLimits.level()); // the store may have put a value into pieces
-        }
         state.settings = self.settings.clone().into();
         self.restored.users = auth.users.len();
         self.check_users(&auth)?;
@@ -262,6 +259,9 @@ impl NewCluster {
             self.copies.iter().for_each(|(number, copies)| state.remember_copies(*number, *copies));
         }
         self.store.finish(me, replication, self.bump)?;
+        if has_long_values(path) {
+            state.level = state.level.max(Feature::LongValues.level());
+        }
         let default = salvage.restored(0, replication, system_of(me)?)?;
         (self.restored.revision, self.restored.keys) = (default.content.revision, default.content.keys);
         complete(&self.config, &salvage, default, &state, &self.held, &self.expected)?;
