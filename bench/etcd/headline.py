@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import argparse
 import collections
+import dataclasses
 import json
 import math
 import os
@@ -46,8 +47,23 @@ REST_S_MAX = 600
 Figures = dict[str, float]
 
 
-def measure(cluster: Cluster, load: str, args: argparse.Namespace) -> Figures:
-    words = [load_generator(), cluster.endpoints, *load.split("-"), args.keys, args.value_bytes, args.seconds]
+@dataclasses.dataclass(frozen=True)
+class Load:
+    kind: str
+    clients: int
+    keys: int
+    value_bytes: int
+    connections_per_node: int = 1
+
+    @staticmethod
+    def named(name: str, keys: int = 10_000, value_bytes: int = 256) -> Load:
+        kind, clients = name.split("-")
+        return Load(kind, int(clients), keys, value_bytes)
+
+
+def measure(cluster: Cluster, load: Load, seconds: float) -> Figures:
+    endpoints = ",".join([cluster.endpoints] * load.connections_per_node)
+    words = [load_generator(), endpoints, load.kind, load.clients, load.keys, load.value_bytes, seconds]
     before, load_before = cpu_seconds(cluster), ended_children_cpu_seconds()
     report = json.loads(run(*words, timeout=3600))
     used, load_used = cpu_seconds(cluster) - before, ended_children_cpu_seconds() - load_before
@@ -89,12 +105,15 @@ def restart(cluster: Cluster) -> Figures:
 
 
 def one_round(kind: str, binary: str, args: argparse.Namespace) -> dict[str, Figures]:
+    def measured(name: str) -> Figures:
+        return measure(cluster, Load.named(name, args.keys, args.value_bytes), args.seconds)
+
     with tempfile.TemporaryDirectory(prefix="bench-", dir=ROOT / "target") as home:
         cluster = new_cluster(kind, home, args.nodes, binary, flags=[ETCD_QUOTA] if kind == "etcd" else [])
         try:
             settle(cluster.up())
-            loads = {"fill-8": measure(cluster, "fill-8", args), "rest": rest(cluster)}
-            loads |= {load: measure(cluster, load, args) for load in args.loads}
+            loads = {"fill-8": measured("fill-8"), "rest": rest(cluster)}
+            loads |= {load: measured(load) for load in args.loads}
             return {**loads, "memory": memory(cluster), "restart": restart(cluster)}
         finally:
             cluster.kill()
@@ -124,26 +143,35 @@ def report(rounds: dict[str, list[dict[str, Figures]]], args: argparse.Namespace
     ])
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+def add_systems(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--etcd", help="default: that of Debian 13, which is fetched")
     parser.add_argument("--quorate", nargs="+", type=os.path.abspath, default=[str(ROOT / "target/release/quorate")], help="default: the release build")
+
+
+def systems(parser: argparse.ArgumentParser, args: argparse.Namespace) -> dict[str, tuple[str, str]]:
+    """The kind and the program of each system, by its name."""
+    args.etcd = args.etcd or server()
+    builds = {f"Quorate, {pathlib.Path(binary).parent.name}": ("quorate", binary) for binary in args.quorate}
+    if len(builds) < len(args.quorate):
+        parser.error("a build is named by its folder, so give each one a folder with a name of its own")
+    return {"etcd": ("etcd", args.etcd), **builds}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    add_systems(parser)
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=list(LOADS), help="default: all")
     parser.add_argument("--keys", type=int, default=10_000, help="at least 100; default: %(default)s")
-    parser.add_argument("--value-bytes", type=int, default=256, help="at most 15,000; default: %(default)s")
+    parser.add_argument("--value-bytes", type=int, default=256, help="at most 40,000 with ranges; default: %(default)s")
     parser.add_argument("--nodes", type=int, default=3, help="of each cluster; default: %(default)s")
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
     parser.add_argument("--seconds", type=float, default=10, help="of each load in a round; default: %(default)s")
     args = parser.parse_args()
-    args.etcd = args.etcd or server()
-
-    builds = {f"Quorate, {pathlib.Path(binary).parent.name}": ("quorate", binary) for binary in args.quorate}
-    if len(builds) < len(args.quorate):
-        parser.error("a build is named by its folder, so give each one a folder with a name of its own")
+    compared = systems(parser, args)
 
     rounds = collections.defaultdict(list)
     for number in range(1, args.rounds + 1):
-        for system, (kind, binary) in {"etcd": ("etcd", args.etcd), **builds}.items():
+        for system, (kind, binary) in compared.items():
             print(f"round {number} of {args.rounds}: {system}", file=sys.stderr, flush=True)
             rounds[system].append(one_round(kind, binary, args))
     say(report(rounds, args))

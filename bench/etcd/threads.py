@@ -14,7 +14,7 @@ import tempfile
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 from common import ROOT, new_cluster, say, settle, short, table
-from headline import LOADS, measure
+from headline import LOADS, Load, measure
 
 KINDS = ("first", "gateway", "wal", "others")
 
@@ -34,17 +34,17 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--quorate", default=str(ROOT / "target/release/quorate"), help="default: the release build")
     parser.add_argument("--seconds", type=float, default=5, help="of each load; default: %(default)s")
-    args = parser.parse_args(namespace=argparse.Namespace(keys=10_000, value_bytes=256))
+    args = parser.parse_args()
     rows = []
     for gateways in (1, 2):
         with tempfile.TemporaryDirectory(prefix="bench-", dir=ROOT / "target") as home:
             cluster = new_cluster("quorate", home, 3, args.quorate, settings=f"bounds.gateway_threads = {gateways}")
             try:
                 settle(cluster.up())
-                measure(cluster, "fill-8", args)
+                measure(cluster, Load.named("fill-8"), args.seconds)
                 for load in ("put-1000", "get-64", "range-16"):
                     before = [nanoseconds(node.pid) for node in cluster]
-                    count = measure(cluster, load, args)["count"]
+                    count = measure(cluster, Load.named(load), args.seconds)["count"]
                     used = [nanoseconds(node.pid) - earlier for node, earlier in zip(cluster, before)]
                     rows.append([LOADS[load], gateways, *(short(max(one[kind] for one in used) / count / 1000) for kind in KINDS)])
             finally:

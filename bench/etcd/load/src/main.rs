@@ -1,4 +1,4 @@
-//! A closed load on etcd's API, through the `etcd-client` crate. `headline.py` runs it, and reads its one line of JSON.
+//! A closed load on etcd's API, through the `etcd-client` crate. The benchmarks run it, and read its one line of JSON.
 
 use std::error::Error;
 use std::time::{Duration, Instant};
@@ -10,8 +10,10 @@ use etcd_client::{Client, GetOptions, KvClient, Txn, TxnOp};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const USAGE: &str = "usage: etcd-load ENDPOINT,... fill|put|get|mixed|range CLIENTS KEYS VALUE_BYTES SECONDS";
-/// The keys of one range, and of one transaction that fills the store.
+/// The keys of one range, and at most of one transaction that fills the store.
 const GROUP_LEN: usize = 100;
+/// The values of such a transaction fit etcd's default limit.
+const GROUP_BYTES_MAX: usize = 1_500_000;
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -60,9 +62,10 @@ impl Load {
     /// Writes this client's share of all keys. Returns the time of each request.
     async fn fill(mut self, number: usize, clients: usize) -> Outcome<Vec<Duration>> {
         let mut times = Vec::new();
-        for first in (number * GROUP_LEN..self.keys).step_by(clients * GROUP_LEN) {
+        let len = (GROUP_BYTES_MAX / self.value.len().max(1)).clamp(1, GROUP_LEN);
+        for first in (number * len..self.keys).step_by(clients * len) {
             let began = Instant::now();
-            let group = first..self.keys.min(first + GROUP_LEN);
+            let group = first..self.keys.min(first + len);
             let puts = Vec::from_iter(group.map(|number| TxnOp::put(key(number), self.value.clone(), None)));
             self.client.txn(Txn::new().and_then(puts)).await?;
             times.push(began.elapsed());
