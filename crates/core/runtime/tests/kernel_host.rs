@@ -24,6 +24,8 @@ struct Counter {
     theirs: u64,
     acknowledged: u64,
     waiting: Vec<(Pid, u64)>,
+    /// Whether it heard from its peer before its first alarm.
+    heard_first: Option<bool>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -65,10 +67,13 @@ impl Process for Counter {
     type Record = Record;
 
     fn on(&mut self, event: Event<Self>, cx: &mut Context<'_, Self>) {
+        if !matches!(event, Event::Start) {
+            self.heard_first.get_or_insert(matches!(event, Event::Message { from, .. } if from == self.peer));
+        }
         match event {
             Event::Start => {
                 cx.send(self.peer, Message::Mine(self.mine));
-                cx.set(Repeat, REPEAT);
+                cx.set(Repeat, Duration::ZERO..Duration::ZERO);
             }
             Event::Alarm(_) => {
                 if self.acknowledged < self.mine {
@@ -115,6 +120,10 @@ impl Process for Counter {
 }
 
 impl Wire for Message {
+    fn is_urgent(&self) -> bool {
+        matches!(self, Self::Mine(0))
+    }
+
     fn encode(&self, out: &mut Vec<u8>) {
         let (kind, count) = match self {
             Self::Add => (0, 0),
@@ -164,6 +173,7 @@ enum Ask {
     Add(oneshot::Sender<u64>),
     Counts(oneshot::Sender<(u64, u64)>),
     Excused(oneshot::Sender<Duration>),
+    HeardFirst(oneshot::Sender<Option<bool>>),
     Break,
     FailStore,
 }
@@ -192,6 +202,10 @@ impl HostAdapter<Counter> for Asks {
                 return;
             }
             Ask::Excused(answer) => return answer.send(self.excused).unwrap_or_default(),
+            Ask::HeardFirst(answer) => {
+                let counter = cx.process(Pid::chain(node, 0)).expect("it was configured");
+                return answer.send(counter.heard_first).unwrap_or_default();
+            }
             Ask::Break => Message::Break,
             Ask::FailStore => Message::FailStore,
         };
@@ -216,6 +230,17 @@ struct Node {
 }
 
 fn start(folder: &TemporaryFolder, node: u32, listener: TcpListener, addresses: &[SocketAddr; 2]) -> Node {
+    start_late(folder, node, listener, addresses, Duration::ZERO)
+}
+
+/// Its links work at once, and its loop begins after `delay`.
+fn start_late(
+    folder: &TemporaryFolder,
+    node: u32,
+    listener: TcpListener,
+    addresses: &[SocketAddr; 2],
+    delay: Duration,
+) -> Node {
     let peers = (0..2).map(|index| (NodeId(index), addresses[index as usize].to_string())).collect();
     let mut config = HostConfig::new(NetConfig::new("test", NodeId(node), peers));
     config.net.levels.set_cluster(LEVEL_MAX);
@@ -223,7 +248,14 @@ fn start(folder: &TemporaryFolder, node: u32, listener: TcpListener, addresses: 
     config.compact_growth_bytes = 40 << 10;
     config.flight_path = Some(folder.0.join(format!("flight-{node}")));
     let disk = Folder::open(folder.0.join(node.to_string())).expect("a folder can be made");
-    let counter = Counter { peer: Pid::chain(1 - node, 0), mine: 0, theirs: 0, acknowledged: 0, waiting: Vec::new() };
+    let counter = Counter {
+        peer: Pid::chain(1 - node, 0),
+        mine: 0,
+        theirs: 0,
+        acknowledged: 0,
+        waiting: Vec::new(),
+        heard_first: None,
+    };
     let (asks, asked) = mpsc::channel(1024);
     let (stop, stopped) = oneshot::channel::<()>();
     let processes = vec![(Pid::chain(node, 0), counter)];
@@ -232,7 +264,11 @@ fn start(folder: &TemporaryFolder, node: u32, listener: TcpListener, addresses: 
     let shutdown = async {
         let _ = stopped.await;
     };
-    Node { asks, stop, run: tokio::task::spawn_local(host.run(shutdown)) }
+    let run = async move {
+        tokio::time::sleep(delay).await;
+        host.run(shutdown).await
+    };
+    Node { asks, stop, run: tokio::task::spawn_local(run) }
 }
 
 async fn listen() -> (TcpListener, SocketAddr) {
@@ -324,6 +360,24 @@ fn a_loop_whose_thread_works_for_another_task_is_excused() {
             }
         }
         panic!("only {excused:?} were excused");
+    });
+}
+
+#[test]
+fn an_urgent_message_that_has_arrived_comes_before_an_alarm_that_is_due() {
+    run(async {
+        // On a busy machine, the message may need long.
+        for delay in [100, 1_000, 10_000].map(Duration::from_millis) {
+            let folder = TemporaryFolder::new(&format!("late-{}", delay.as_millis()));
+            let ((first, a), (second, b)) = (listen().await, listen().await);
+            let (late, _peer) = (start_late(&folder, 0, first, &[a, b], delay), start(&folder, 1, second, &[a, b]));
+            let (answer, answered) = oneshot::channel();
+            late.asks.send(Ask::HeardFirst(answer)).await.expect("the node runs");
+            if answered.await.expect("it is answered") == Some(true) {
+                return;
+            }
+        }
+        panic!("the alarm came first");
     });
 }
 

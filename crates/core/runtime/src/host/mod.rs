@@ -58,7 +58,7 @@ pub(crate) const SLEEP_MAX: Duration = Duration::from_secs(1);
 /// How often a loop trims its buffers. Under a steady load each has to grow again afterwards, which costs little at this rate.
 const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a batch handles bulk messages and requests. The rest waits for the next batch, which handles alarms and urgent messages first:
+/// How long a batch handles bulk messages and requests. The rest waits for the next batch, which handles urgent messages and alarms first:
 /// an overloaded node must still renew its leases.
 const BULK_TIME_MAX: Duration = Duration::from_millis(5);
 /// How many messages and requests are handled between two checks of that time.
@@ -323,7 +323,6 @@ where
             more |= driver.deliver_local(BATCH_LEN_MAX, net);
         }
         driver.release_durable(net)?;
-        more |= driver.deliver_alarms(BATCH_LEN_MAX, net);
         let Waiting { urgent, bulk, requests } = waiting;
         more |= net.take(Lane::Urgent, urgent, BATCH_LEN_MAX);
         // While the log is behind, bulk messages stay in the mailbox, which drops those that exceed its limits. The log notifies the
@@ -335,6 +334,8 @@ where
         for inbound in urgent.drain(..) {
             driver.receive(inbound, net);
         }
+        // After the messages, or a loop that was late would miss a heartbeat that has arrived in time.
+        more |= driver.deliver_alarms(BATCH_LEN_MAX, net);
         while !(bulk.is_empty() && requests.is_empty()) {
             if clock::now() - now >= BULK_TIME_MAX {
                 more = true;
