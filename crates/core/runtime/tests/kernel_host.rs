@@ -24,7 +24,7 @@ struct Counter {
     theirs: u64,
     acknowledged: u64,
     waiting: Vec<(Pid, u64)>,
-    /// Whether it heard from its peer before its first alarm.
+    /// Whether the first event after the last `Added` came from its peer.
     heard_first: Option<bool>,
 }
 
@@ -67,13 +67,11 @@ impl Process for Counter {
     type Record = Record;
 
     fn on(&mut self, event: Event<Self>, cx: &mut Context<'_, Self>) {
-        if !matches!(event, Event::Start) {
-            self.heard_first.get_or_insert(matches!(event, Event::Message { from, .. } if from == self.peer));
-        }
+        self.heard_first.get_or_insert(matches!(event, Event::Message { from, .. } if from == self.peer));
         match event {
             Event::Start => {
                 cx.send(self.peer, Message::Mine(self.mine));
-                cx.set(Repeat, Duration::ZERO..Duration::ZERO);
+                cx.set(Repeat, REPEAT);
             }
             Event::Alarm(_) => {
                 if self.acknowledged < self.mine {
@@ -103,7 +101,7 @@ impl Process for Counter {
             Event::Message { message: Message::FailStore, .. } => {
                 std::panic::resume_unwind(Box::new(StoreFailure("the disk is full".into())))
             }
-            Event::Message { message: Message::Added(_), .. } => {}
+            Event::Message { message: Message::Added(_), .. } => self.heard_first = None,
         }
     }
 
@@ -121,7 +119,7 @@ impl Process for Counter {
 
 impl Wire for Message {
     fn is_urgent(&self) -> bool {
-        matches!(self, Self::Mine(0))
+        matches!(self, Self::Mine(_))
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
@@ -173,6 +171,7 @@ enum Ask {
     Add(oneshot::Sender<u64>),
     Counts(oneshot::Sender<(u64, u64)>),
     Excused(oneshot::Sender<Duration>),
+    Listen(oneshot::Sender<()>),
     HeardFirst(oneshot::Sender<Option<bool>>),
     Break,
     FailStore,
@@ -202,6 +201,10 @@ impl HostAdapter<Counter> for Asks {
                 return;
             }
             Ask::Excused(answer) => return answer.send(self.excused).unwrap_or_default(),
+            Ask::Listen(answer) => {
+                let _ = answer.send(());
+                Message::Added(0)
+            }
             Ask::HeardFirst(answer) => {
                 let counter = cx.process(Pid::chain(node, 0)).expect("it was configured");
                 return answer.send(counter.heard_first).unwrap_or_default();
@@ -230,17 +233,6 @@ struct Node {
 }
 
 fn start(folder: &TemporaryFolder, node: u32, listener: TcpListener, addresses: &[SocketAddr; 2]) -> Node {
-    start_late(folder, node, listener, addresses, Duration::ZERO)
-}
-
-/// Its links work at once, and its loop begins after `delay`.
-fn start_late(
-    folder: &TemporaryFolder,
-    node: u32,
-    listener: TcpListener,
-    addresses: &[SocketAddr; 2],
-    delay: Duration,
-) -> Node {
     let peers = (0..2).map(|index| (NodeId(index), addresses[index as usize].to_string())).collect();
     let mut config = HostConfig::new(NetConfig::new("test", NodeId(node), peers));
     config.net.levels.set_cluster(LEVEL_MAX);
@@ -264,11 +256,7 @@ fn start_late(
     let shutdown = async {
         let _ = stopped.await;
     };
-    let run = async move {
-        tokio::time::sleep(delay).await;
-        host.run(shutdown).await
-    };
-    Node { asks, stop, run: tokio::task::spawn_local(run) }
+    Node { asks, stop, run: tokio::task::spawn_local(host.run(shutdown)) }
 }
 
 async fn listen() -> (TcpListener, SocketAddr) {
@@ -364,15 +352,30 @@ fn a_loop_whose_thread_works_for_another_task_is_excused() {
 }
 
 #[test]
-fn an_urgent_message_that_has_arrived_comes_before_an_alarm_that_is_due() {
+fn an_urgent_message_that_arrives_while_the_thread_is_held_comes_before_an_alarm() {
     run(async {
-        // On a busy machine, the message may need long.
-        for delay in [100, 1_000, 10_000].map(Duration::from_millis) {
-            let folder = TemporaryFolder::new(&format!("late-{}", delay.as_millis()));
-            let ((first, a), (second, b)) = (listen().await, listen().await);
-            let (late, _peer) = (start_late(&folder, 0, first, &[a, b], delay), start(&folder, 1, second, &[a, b]));
+        let folder = Arc::new(TemporaryFolder::new("heard"));
+        let ((first, a), (second, b)) = (listen().await, listen().await);
+        let (second, peers_folder) = (second.into_std().expect("it is a socket"), Arc::clone(&folder));
+        let (started, peer) = oneshot::channel();
+        std::thread::spawn(move || {
+            run(async {
+                let peer = start(&peers_folder, 1, TcpListener::from_std(second).expect("as above"), &[a, b]);
+                let _ = started.send((peer.asks, peer.stop));
+                let _ = peer.run.await;
+            });
+        });
+        let (node, (peer, _running)) = (start(&folder, 0, first, &[a, b]), peer.await.expect("it starts"));
+        // On a busy machine, the peer may need long.
+        for held_ms in [300, 300, 1_000, 5_000] {
+            node.add().await;
             let (answer, answered) = oneshot::channel();
-            late.asks.send(Ask::HeardFirst(answer)).await.expect("the node runs");
+            node.asks.send(Ask::Listen(answer)).await.expect("the node runs");
+            answered.await.expect("it is answered");
+            peer.try_send(Ask::Add(oneshot::channel().0)).expect("the peer runs");
+            std::thread::sleep(Duration::from_millis(held_ms));
+            let (answer, answered) = oneshot::channel();
+            node.asks.try_send(Ask::HeardFirst(answer)).expect("the node runs");
             if answered.await.expect("it is answered") == Some(true) {
                 return;
             }

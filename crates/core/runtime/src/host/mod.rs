@@ -64,6 +64,9 @@ const BULK_TIME_MAX: Duration = Duration::from_millis(5);
 /// How many messages and requests are handled between two checks of that time.
 const BULK_CHUNK_LEN: usize = 16;
 
+/// A loop that has taken no messages for this long first lets its links read. None of its processes suspects a node sooner.
+const UNHEARD_MAX: Duration = Duration::from_millis(100);
+
 /// A batch that takes longer is logged, because a lease has run out meanwhile.
 const SLOW_BATCH: Duration = Duration::from_millis(150);
 
@@ -274,8 +277,10 @@ where
             if ends {
                 return Ok(self.driver.close()?);
             }
-            if !has_waited {
-                // Lets the tasks of the links write the messages of this batch and read new ones.
+            // Lets the tasks of the links write the messages of this batch and read new ones. After a long time, an alarm must not overtake
+            // a heartbeat that waits in a socket: one turn finds the socket, and the next one reads it.
+            let turns = if clock::now() - began >= UNHEARD_MAX { 2 } else { u8::from(!has_waited) };
+            for _ in 0..turns {
                 tokio::task::yield_now().await;
             }
             if takes_requests {
