@@ -325,6 +325,14 @@ fn two_nodes_keep_acknowledged_counts_through_restarts_and_compactions() {
     });
 }
 
+/// As a task does that parses a large request.
+fn hold_thread(time: Duration) {
+    let began = std::time::Instant::now();
+    while began.elapsed() < time {
+        std::hint::spin_loop();
+    }
+}
+
 #[test]
 fn a_loop_whose_thread_works_for_another_task_is_excused() {
     run(async {
@@ -336,10 +344,7 @@ fn a_loop_whose_thread_works_for_another_task_is_excused() {
         // On a busy machine, the mesh's thread may not get to look in time.
         for _ in 0..20 {
             nodes[0].add().await;
-            let began = std::time::Instant::now();
-            while began.elapsed() < held_for {
-                std::hint::spin_loop();
-            }
+            hold_thread(held_for);
             let (answer, answered) = oneshot::channel();
             nodes[0].asks.send(Ask::Excused(answer)).await.expect("the node runs");
             let before = std::mem::replace(&mut excused, answered.await.expect("it is answered"));
@@ -373,7 +378,7 @@ fn an_urgent_message_that_arrives_while_the_thread_is_held_comes_before_an_alarm
             node.asks.send(Ask::Listen(answer)).await.expect("the node runs");
             answered.await.expect("it is answered");
             peer.try_send(Ask::Add(oneshot::channel().0)).expect("the peer runs");
-            std::thread::sleep(Duration::from_millis(held_ms));
+            hold_thread(Duration::from_millis(held_ms));
             let (answer, answered) = oneshot::channel();
             node.asks.try_send(Ask::HeardFirst(answer)).expect("the node runs");
             if answered.await.expect("it is answered") == Some(true) {
