@@ -330,10 +330,15 @@ mod tests {
                 let (is_there, grows) = (table.get(&at).is_some(), step / 500 % 2 == 0);
                 if !is_there && chance.random_bool(if grows { 0.9 } else { 0.2 }) {
                     table.insert(at, record.to_bytes());
-                    ranks.insert(&key, None, Counted::of(&record), &Present { table: &table, tombstones: &none });
+                    ranks.insert(
+                        &key,
+                        None,
+                        Counted::of(&record.summary()),
+                        &Present { table: &table, tombstones: &none },
+                    );
                 } else if is_there && chance.random_bool(if grows { 0.1 } else { 0.9 }) {
                     table.remove(&at);
-                    ranks.remove(&key, Counted::of(&record));
+                    ranks.remove(&key, Counted::of(&record.summary()));
                 }
                 let present = Present { table: &table, tombstones: &none };
                 if step > 300 && step % 10 == 0 {
