@@ -34,17 +34,18 @@ def term(node):
     return node.call("maintenance/status")["raftTerm"]
 
 
-def until_written(cluster):
+def written_bytes(nodes):
+    return sum(int(Path(f"/proc/{node.pid}/io").read_text().split("write_bytes:")[1].split()[0]) for node in nodes)
+
+
+def until_written(nodes, rest_s=0.2, slack_bytes=1 << 20):
     """The nodes share one disk. If that is slow, a request would time out behind what they still write for the earlier ones."""
 
-    def written_bytes():
-        return sum(int(Path(f"/proc/{node.pid}/io").read_text().split("write_bytes:")[1].split()[0]) for node in cluster)
-
     def is_at_rest():
-        before = written_bytes()
+        before = written_bytes(nodes)
         os.sync()
-        time.sleep(0.2)
-        return written_bytes() - before < 1 << 20
+        time.sleep(rest_s)
+        return written_bytes(nodes) - before <= slack_bytes
 
     until("the disk is at rest", is_at_rest)
 
@@ -100,6 +101,7 @@ def test_a_disk_that_needs_over_a_second_for_the_largest_value_keeps_its_place(b
     syncs = Syncs(folder / "syncs")
     first, _, last, _ = raised(binary, folder, "chain", syncs.prefix)
     before, request = term(last), {"key": b64("large"), "value": b64(bytes(BYTES_MAX - 1024))}
+    until_written([first], rest_s=1.5, slack_bytes=0)  # the small writes of founding have no excuse for such a disk
     with syncs.slow(1.2):
         first.call("kv/put", **request)
     assert term(last) == before
