@@ -6,7 +6,7 @@
 
 Each row starts three new nodes of each system, as `headline.py` does. The clients share 9 connections, and 1,000 clients share 99.
 Bytes written are those of the nodes' processes, from the load's beginning until they rest.
-The last two rows take about 15 minutes and 50 GB of disk, the others 4 minutes together.
+The first six rows take 4 minutes together. The row `10-gb` takes far longer, and its nodes hold 30 GB of values.
 """
 
 from __future__ import annotations
