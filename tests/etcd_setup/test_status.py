@@ -37,7 +37,7 @@ def test_without_a_majority_no_node_names_a_leader_or_an_older_revision(binary, 
     for node in cluster:
         node.found()
     revision = until("a put", lambda: spare.call("kv/put", key=b64("a")), despite=(RefusedError,))["header"]["revision"]
-    until("the spare has heard of level 15, and so asks the members", lambda: status(spare), despite=(RefusedError,))
+    until("the spare serves alarms, so it has heard of level 15", lambda: spare.call("maintenance/alarm"), despite=(RefusedError,))
     assert [status(node)["header"]["revision"] for node in (head, spare)] == [revision, revision]
     cluster[1].kill()
     cluster[2].kill()
