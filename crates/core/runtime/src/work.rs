@@ -43,7 +43,7 @@ pub(crate) struct Pulse {
     thread: PathBuf,
     /// When its batch began, or when the next one is due; 0 before the first.
     began: AtomicU64,
-    /// Whether it was at work at the last look since then.
+    /// Whether it was at work at the last look after `began`.
     is_working: AtomicBool,
     /// Until when the large writes of all loops may keep the disk busy.
     writes_until: Arc<AtomicU64>,
