@@ -337,7 +337,8 @@ fn hold_thread(time: Duration) {
 fn a_loop_whose_thread_works_for_another_task_is_excused() {
     run(async {
         let folder = TemporaryFolder::new("held");
-        let ((first, a), (second, b)) = (listen().await, listen().await);
+        let (first, a) = listen().await;
+        let (second, b) = listen().await;
         let nodes = [start(&folder, 0, first, &[a, b]), start(&folder, 1, second, &[a, b])];
         let held_for = Duration::from_millis(300);
         let mut excused = Duration::ZERO;
@@ -360,8 +361,10 @@ fn a_loop_whose_thread_works_for_another_task_is_excused() {
 fn an_urgent_message_that_arrives_while_the_thread_is_held_comes_before_an_alarm() {
     run(async {
         let folder = Arc::new(TemporaryFolder::new("heard"));
-        let ((first, a), (second, b)) = (listen().await, listen().await);
-        let (second, peers_folder) = (second.into_std().expect("it is a socket"), Arc::clone(&folder));
+        let (first, a) = listen().await;
+        let (second, b) = listen().await;
+        let second = second.into_std().expect("it is a socket");
+        let peers_folder = Arc::clone(&folder);
         let (started, peer) = oneshot::channel();
         std::thread::spawn(move || {
             run(async {
@@ -370,7 +373,8 @@ fn an_urgent_message_that_arrives_while_the_thread_is_held_comes_before_an_alarm
                 let _ = peer.run.await;
             });
         });
-        let (node, (peer, _running)) = (start(&folder, 0, first, &[a, b]), peer.await.expect("it starts"));
+        let node = start(&folder, 0, first, &[a, b]);
+        let (peer, _running) = peer.await.expect("it starts");
         // On a busy machine, the peer may need long.
         for held_ms in [300, 300, 1_000, 5_000] {
             node.add().await;
