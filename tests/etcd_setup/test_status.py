@@ -2,6 +2,7 @@
 
 import re
 
+import pytest
 from rig import Cluster, RefusedError, b64, until
 
 #: What etcd's own dashboard and alerts ask for, beyond the metrics of Go.
@@ -31,16 +32,19 @@ def test_one_member_leads_and_the_metrics_of_dashboards_are_there(binary, folder
     until("all metrics are there", lambda: not set(ASKED_FOR.split()) - set(re.findall(r"^\w+", cluster[0].do("GET /metrics").text, re.MULTILINE)))
 
 
-def test_without_a_majority_no_node_names_a_leader_or_an_older_revision(binary, folder):
-    cluster = Cluster(binary, folder, 4, settings="chain = [1, 2, 3]\nsystem = [1, 2, 3]")
+@pytest.mark.parametrize("level", ["", "feature_level_max = 14"], ids=["newest level", "during an upgrade"])
+def test_without_a_majority_no_node_names_a_leader_or_an_older_revision(binary, folder, level):
+    # No member may leave because the machine is slow, or the spare would take its place and the chain survive.
+    cluster = Cluster(binary, folder, 4, settings=f"chain = [1, 2, 3]\nsystem = [1, 2, 3]\n{level}\nbounds.failover_min_ms = 2000")
     head, spare = cluster[0], cluster[3]
     for node in cluster:
         node.found()
     revision = until("a put", lambda: spare.call("kv/put", key=b64("a")), despite=(RefusedError,))["header"]["revision"]
-    until("the spare serves alarms, so it has heard of level 15", lambda: spare.call("maintenance/alarm"), despite=(RefusedError,))
     assert [status(node)["header"]["revision"] for node in (head, spare)] == [revision, revision]
+    until("both name a leader", lambda: all("leader" in status(node) for node in (head, spare)))
     cluster[1].kill()
     cluster[2].kill()
+    until("the head's lease is over", lambda: head.request("POST /v3/kv/range", {"key": b64("a")}, timeout=3).status != 200)
     for node in (head, spare):
         until(f"node {node.number} knows no leader", lambda node=node: "leader" not in status(node))
         assert "etcdserver: no leader" in status(node)["errors"]

@@ -57,7 +57,7 @@ pub async fn status(cx: &CallContext, _: pb::StatusRequest) -> Answer<pb::Status
         Some(view) => (Some((view.revision(), view.alarms())), cx.frontend.leader.has_leader()),
         // A node without a current copy serves what the members have.
         None => {
-            let stored = timeout(MEMBER_WITHIN, cx.frontend.alarms.of_default()).await.ok().and_then(Result::ok);
+            let stored = timeout(MEMBER_WITHIN, cx.frontend.alarms.of_a_member()).await.ok().and_then(Result::ok);
             let is_answered = stored.is_some();
             (stored, is_answered)
         }

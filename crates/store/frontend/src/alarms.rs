@@ -9,11 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_kv::{Alarm, Revision};
+use quorate_kv::{Alarm, Revision, Txn};
+use quorate_model::Feature;
 
 use crate::cluster::Topology;
 use crate::error::Pending;
-use crate::request::{Maintenance, Request};
+use crate::request::{Maintenance, Request, TxnReply};
 use crate::route::Router;
 
 /// How long a keyspace other than the default one may take to list its alarms: a new connection, a request and a read, at round trips
@@ -46,8 +47,17 @@ impl Alarms {
     }
 
     /// The revision and the alarms of the default keyspace alone.
-    pub fn of_default(&self) -> Pending<'_, (Revision, Vec<Alarm>)> {
+    fn of_default(&self) -> Pending<'_, (Revision, Vec<Alarm>)> {
         self.ask_default(Maintenance::Alarms)
+    }
+
+    /// The same for a node without a copy. Members of the previous release do not tell it their alarms, so it gets the revision alone then.
+    pub fn of_a_member(&self) -> Pending<'_, (Revision, Vec<Alarm>)> {
+        if Feature::RoutedRequests.is_on(self.topology.level()) {
+            return self.of_default();
+        }
+        let read = self.router.ask(Request::Read(Txn::default(), false));
+        Box::pin(async { read.await.map(|reply: TxnReply| (reply.revision, Vec::new())) })
     }
 
     /// Raises an alarm in the default keyspace, and returns it.
