@@ -8,9 +8,9 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Advice, FallocateFlags, FlockOperation};
+use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags};
 
-use super::format::is_zero;
+use super::format::{SECTOR_BYTES, is_zero};
 
 /// A folder that holds one log. All errors are those of the operating system.
 pub trait Disk: Send + Sync {
@@ -100,10 +100,13 @@ pub trait File: Send {
     /// What the operating system says. A part of the bytes may be written then.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Like [`File::write_at`], for bytes that many small writes will replace.
-    fn fill_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.write_at(offset, bytes)
+    /// The unit in which the file is best written.
+    fn page_bytes(&self) -> usize {
+        SECTOR_BYTES
     }
+
+    /// Lets writes go past the page cache, if the file system can. They must be whole pages then, also in memory, and nothing may be read.
+    fn bypass_cache(&self) {}
 
     /// Allocates space on the disk for the first `bytes`, which read as zeros where nothing was written. Returns whether the file system
     /// supports this.
@@ -163,9 +166,8 @@ impl Folder {
 /// The size of the blocks that are searched for zeros.
 const ZEROS_BYTES: u64 = 64 << 10;
 
-/// A file is filled in parts of this size. Linux caches it in units as large as the first write, and each later write and sync goes through
-/// all blocks of its unit.
-const FILL_BYTES: usize = 32 << 10;
+/// Most disks have sectors of this size inside, whatever they show.
+const PAGE_BYTES: usize = 4 << 10;
 
 /// A file is discarded in parts of this size. If the file system tells the disk which space is free, all syncs wait while it does so.
 const DISCARD_BYTES: u64 = 4 << 20;
@@ -240,12 +242,22 @@ impl File for fs::File {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.write_all_at(bytes, offset)
+        match self.write_all_at(bytes, offset) {
+            // This disk needs larger pages to bypass the cache.
+            Err(error) if error.kind() == ErrorKind::InvalidInput => {
+                rustix::fs::fcntl_setfl(self, OFlags::empty())?;
+                self.write_all_at(bytes, offset)
+            }
+            written => written,
+        }
     }
 
-    fn fill_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let mut parts = bytes.chunks(FILL_BYTES).zip((offset..).step_by(FILL_BYTES));
-        parts.try_for_each(|(part, offset)| self.write_all_at(part, offset))
+    fn page_bytes(&self) -> usize {
+        PAGE_BYTES
+    }
+
+    fn bypass_cache(&self) {
+        let _ = rustix::fs::fcntl_setfl(self, OFlags::DIRECT); // the same writes work through the cache
     }
 
     fn reserve(&self, bytes: u64) -> io::Result<bool> {

@@ -11,7 +11,7 @@
 //! All numbers are little-endian. Each checksum is CRC-32C and also covers the *place*: folder, segment, offset, and for a record its
 //! sequence number. So bytes that were written to a wrong place, or that remained from an earlier time, do not pass.
 //!
-//! Each batch starts a new sector, so no sector with synced bytes is ever written again. Disks write a sector of 512 bytes completely or
+//! Each batch starts a new sector, so no sector with synced bytes ever changes. Disks write a sector of 512 bytes completely or
 //! not at all, and sectors that were never written are zeros. So a batch that a crash interrupted has a sector that ends with zeros. Our
 //! sectors never end with zeros, unless a payload does. If a batch does not pass and has no such sector, it was *damaged*.
 

@@ -7,24 +7,21 @@
 //! because the head of the base says where the old chain ended.
 //!
 //! *Cost*: one write and one data sync for each batch; one directory sync for each segment, ahead of time.
-//!
-//! *Preparation*: the next segment is filled with zeros up to the length that the last one has used. Filling all of it would make each
-//! start of a small log slow, because opening a log reads everything that was written.
 
 use std::collections::VecDeque;
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 
 use super::Options;
-use super::disk::{Disk, File};
+use super::appender::Appender;
+use super::disk::Disk;
 use super::error::{OpenError, WalError, segment_name};
 use super::format::{
-    BATCH_HEAD_BYTES, BatchHead, BatchKind, FILLER, RecordAt, SECTOR_BYTES, SegmentHead, WalPosition, record_end,
-    seal_records, whole_sectors,
+    BATCH_HEAD_BYTES, BatchHead, BatchKind, RecordAt, SECTOR_BYTES, SegmentHead, WalPosition, record_end, seal_records,
+    whole_sectors,
 };
 use super::identity::{FolderIdentity, Identity, io_error};
 use super::migration::{newest, upgraded};
@@ -32,11 +29,9 @@ use super::next_segment::{NextSegment, prepare};
 use super::obsolete::ObsoleteSegments;
 use super::recover::{Item, Segments, Torn, WalkEnd, WalkError, holds_no_record, repair};
 use super::write_buffer::WriteBuffer;
-use crate::buffer::Trim as _;
 
-/// The length of the first segment, in bytes, if the options allow such a length. Also the least number of zeros that are written ahead
-/// into a later segment. Later segments have their full length, so they have space for the records that are being written when the disk
-/// becomes full.
+/// The length of the first segment, in bytes, if the options allow such a length. Later segments have their full length, so they have space
+/// for the records that are being written when the disk becomes full.
 const FIRST_SEGMENT_BYTES: u64 = 4 << 20;
 
 /// The size of the writes of a base. Larger ones would need fresh memory, which takes more time than the records, and new records wait
@@ -66,8 +61,7 @@ pub struct Log {
     generation: u64,
     /// The full segments of the chain: number and length.
     sealed: VecDeque<(u64, u64)>,
-    file: Box<dyn File>,
-    file_bytes: u64,
+    appender: Appender,
     /// The end of the last batch that was written.
     end: WalPosition,
     /// The end of the last batch that was synced.
@@ -77,7 +71,6 @@ pub struct Log {
     next_sequence: u64,
     next_segment: NextSegment,
     obsolete: ObsoleteSegments,
-    scratch: Vec<u8>,
     _lock: Box<dyn Send>,
 }
 
@@ -123,10 +116,8 @@ impl Log {
         repaired.map_err(|source| io_error(&*disk, "cut the torn end of the log", source))?;
         let (next_sequence, torn) = (walked.next_sequence, walked.torn.clone());
         let recovered = Recovered { record_count, next_sequence, torn, is_new: false, folder };
-        let name = segment_name(walked.end.segment);
-        let file = disk.open(&name).map_err(|source| io_error(&*disk, &format!("open {name}"), source))?;
-        let mut log = Self::after(walked, file, disk, folder, options, lock);
-        log.prepare_ahead(log.end.offset);
+        let mut log = Self::after(walked, disk, folder, options, lock)?;
+        log.prepare_ahead();
         log.migrate(found, format)?;
         log.obsolete.remove(&log.disk, log.options.prepare_ahead);
         Ok((log, recovered))
@@ -159,39 +150,40 @@ impl Log {
             disk.remove(&name).map_err(|source| io_error(&*disk, &format!("remove {name}"), source))?;
         }
         let first_bytes = options.segment_bytes.min(FIRST_SEGMENT_BYTES);
-        let prepared = prepare(&*disk, 1, first_bytes, FIRST_SEGMENT_BYTES, &AtomicBool::new(false));
-        let (file, file_bytes) = prepared.map_err(|source| io_error(&*disk, "make the first segment", source))?;
+        let prepared = prepare(&*disk, 1, first_bytes);
+        let (_, file_bytes) = prepared.map_err(|source| io_error(&*disk, "make the first segment", source))?;
         let start = WalPosition { segment: 1, offset: 0 };
         let empty = WalkEnd { end: start, next_sequence: 1, segments: vec![(1, file_bytes)], ..WalkEnd::default() };
-        let mut log = Self::after(empty, file, disk, folder, options, lock);
+        let mut log = Self::after(empty, disk, folder, options, lock)?;
         log.synced = WalPosition::default(); // not even the head of the segment is there
         let begun = log.begin_base().and_then(|()| log.end_base(0));
         begun.map_err(|error| io_error(&*log.disk, "make the first segment", io::Error::other(error)))?;
         FolderIdentity { identity: identity.clone(), folder, format: newest(log.options.formats) }.write(&*log.disk)?;
-        log.prepare_ahead(log.end.offset);
+        log.prepare_ahead();
         let recovered = Recovered { next_sequence: 1, is_new: true, folder, ..Recovered::default() };
         Ok((log, recovered))
     }
 
-    /// The log that goes on where a walk has ended. `file` is the last segment of the walk.
+    /// The log that goes on where a walk has ended.
     fn after(
         walked: WalkEnd,
-        file: Box<dyn File>,
         disk: Arc<dyn Disk>,
         folder: u64,
         options: Options,
         lock: Box<dyn Send>,
-    ) -> Self {
+    ) -> Result<Self, OpenError> {
         let mut sealed = VecDeque::from(walked.segments);
         let (_, file_bytes) = sealed.pop_back().expect("a walk that succeeds has read a segment");
-        Self {
+        let name = segment_name(walked.end.segment);
+        let opened = disk.open(&name).and_then(|file| Appender::open(file, file_bytes, walked.end.offset));
+        let appender = opened.map_err(|source| io_error(&*disk, &format!("open {name}"), source))?;
+        Ok(Self {
             disk,
             folder,
             options,
             generation: walked.generation,
             sealed,
-            file,
-            file_bytes,
+            appender,
             end: walked.end,
             synced: walked.end,
             next_batch: walked.next_batch,
@@ -199,9 +191,8 @@ impl Log {
             next_sequence: walked.next_sequence,
             next_segment: NextSegment::default(),
             obsolete: ObsoleteSegments::default(),
-            scratch: Vec::new(),
             _lock: lock,
-        }
+        })
     }
 
     /// The sequence number of the next record.
@@ -251,7 +242,7 @@ impl Log {
     /// tell damage to the last batch from a torn end.
     pub fn mark_synced(&mut self) -> Result<(), WalError> {
         // At the end of a segment this is not needed: the head of the next segment records the same.
-        if self.end.offset + SECTOR_BYTES as u64 > self.file_bytes {
+        if self.end.offset + SECTOR_BYTES as u64 > self.appender.file_bytes() {
             return Ok(());
         }
         self.write_batch(BatchKind::Records, &mut [], 0, self.next_sequence)
@@ -299,7 +290,7 @@ impl Log {
     /// Calls of this method repeat the preparation from time to time.
     pub fn is_short_of_space(&mut self) -> bool {
         if self.next_segment.poll(&self.disk) {
-            self.prepare_ahead(self.end.offset);
+            self.prepare_ahead();
         }
         self.next_segment.is_short_of_space()
     }
@@ -313,7 +304,7 @@ impl Log {
     /// Syncs everything that was written.
     pub fn sync(&mut self) -> Result<(), WalError> {
         if self.synced != self.end {
-            self.file.sync().map_err(|error| failed("sync", self.end.segment, &error))?;
+            self.appender.sync().map_err(|error| failed("sync", self.end.segment, &error))?;
             self.synced = self.end;
         }
         Ok(())
@@ -342,7 +333,7 @@ impl Log {
         first_sequence: u64,
     ) -> Result<(), WalError> {
         let disk_bytes = whole_sectors(BATCH_HEAD_BYTES + records.len());
-        if self.end.offset + disk_bytes as u64 > self.file_bytes {
+        if self.end.offset + disk_bytes as u64 > self.appender.file_bytes() {
             self.roll(false, disk_bytes)?;
         }
         let head = BatchHead {
@@ -357,21 +348,20 @@ impl Log {
         let (head, checksum) = head.encode(self.folder, self.end);
         let place = WalPosition { offset: self.end.offset + BATCH_HEAD_BYTES as u64, ..self.end };
         seal_records(records, self.folder, place, first_sequence);
-        self.scratch.clear();
-        self.scratch.extend_from_slice(&head);
-        self.scratch.extend_from_slice(records);
-        self.scratch.resize(disk_bytes, FILLER);
-        let written = self.file.write_at(self.end.offset, &self.scratch);
-        written.map_err(|error| failed("write to", self.end.segment, &error))?;
+        self.append(&[&head, records])?;
         self.end.offset += disk_bytes as u64;
         self.next_batch += 1;
         self.previous_checksum = checksum;
         Ok(())
     }
 
+    fn append(&mut self, parts: &[&[u8]]) -> Result<(), WalError> {
+        let written = self.appender.append(self.end.offset, parts, self.options.prepare_ahead);
+        written.map_err(|error| failed("write to", self.end.segment, &error))
+    }
+
     pub(super) fn trim(&mut self) {
-        self.scratch.clear();
-        self.scratch.trim();
+        self.appender.trim();
     }
 
     /// Continues in a new segment that has space for `batch_bytes`.
@@ -381,15 +371,14 @@ impl Log {
         let bytes = self.options.segment_bytes.max((SECTOR_BYTES + batch_bytes) as u64);
         let taken = self.next_segment.take(&self.disk, number, bytes);
         let (file, file_bytes) = taken.map_err(|error| failed("make", number, &error))?;
-        self.sealed.push_back((self.end.segment, self.file_bytes));
-        self.file = file;
-        self.file_bytes = file_bytes;
+        self.sealed.push_back((self.end.segment, self.appender.file_bytes()));
+        self.appender.roll(file, file_bytes);
         let previous_end = self.end.offset;
         self.end = WalPosition { segment: number, offset: 0 };
         if !is_base {
             self.write_head(false, previous_end)?;
         }
-        self.prepare_ahead(previous_end);
+        self.prepare_ahead();
         Ok(())
     }
 
@@ -411,7 +400,7 @@ impl Log {
             format: newest(self.options.formats),
             folder: self.folder,
             segment: self.end.segment,
-            bytes: self.file_bytes,
+            bytes: self.appender.file_bytes(),
             generation: self.generation,
             is_base,
             previous_end,
@@ -419,17 +408,14 @@ impl Log {
             first_sequence: self.next_sequence,
             previous_checksum: self.previous_checksum,
         };
-        let written = self.file.write_at(0, &head.encode());
-        written.map_err(|error| failed("write to", self.end.segment, &error))?;
+        self.append(&[&head.encode()])?;
         self.end.offset = SECTOR_BYTES as u64;
         Ok(())
     }
 
-    /// Prepares the next segment, which is expected to use as many bytes as the last one.
-    fn prepare_ahead(&mut self, used_bytes: u64) {
+    fn prepare_ahead(&mut self) {
         if self.options.prepare_ahead {
-            let (number, bytes) = (self.end.segment + 1, self.options.segment_bytes);
-            self.next_segment.prepare_ahead(&self.disk, number, bytes, used_bytes.max(FIRST_SEGMENT_BYTES));
+            self.next_segment.prepare_ahead(&self.disk, self.end.segment + 1, self.options.segment_bytes);
         }
     }
 }

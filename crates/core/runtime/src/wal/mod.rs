@@ -13,6 +13,7 @@
 //! | `group_commit` | the log as a host uses it: append, submit, learn what is durable |
 //! | `log`(self::Log) | the log itself, without a thread: batches, segments, compaction |
 //! | `write_buffer` | records that wait to be written |
+//! | `appender` | writes batches to the end of a segment |
 //! | `next_segment` | prepares the next segment ahead of time |
 //! | `obsolete` | removes segments that a compaction replaced |
 //! | `format` | the bytes of a segment |
@@ -26,6 +27,7 @@
 //! A failed write or sync is final ([`WalError`]). After a failed sync, the kernel may return a page from memory that is on no disk.
 //! Source: Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020.
 
+mod appender;
 pub mod disk;
 mod error;
 pub mod format;
@@ -61,7 +63,7 @@ pub struct Options {
     pub bytes_max: u64,
     /// The part of `bytes_max` that is kept free for a compaction.
     pub reserve_bytes: u64,
-    /// Whether threads of their own prepare the next segment before it is needed, and remove old ones.
+    /// Whether space is prepared before it is needed, and threads of their own make the next segment and remove old ones.
     pub prepare_ahead: bool,
     /// The number of a new folder. `None`: a random one.
     pub folder: Option<u64>,

@@ -1,23 +1,18 @@
-//! The next segment, which a thread of its own prepares before the log needs it: the thread allocates the file, fills most of it with
-//! zeros, and syncs it. So the syncs of the log have no file length and few extents to write.
+//! The next segment, which a thread of its own prepares before the log needs it: the thread allocates the file and syncs it. So the syncs
+//! of the log have no file length to write.
 //!
 //! This also detects a full disk early. When the next segment cannot be prepared, the log can still fill its current segment, and the host
 //! refuses new work before any write fails.
-//!
-//! Rejected: leaving out the zeros while syncs are large. That fills a store 1.4 times as fast, but small syncs then take twice as long.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use super::disk::{Disk, File};
 use super::error::segment_name;
-use super::format::SECTOR_BYTES;
 use crate::background::{Priority, lower_priority};
 
-/// How many zeros are written between two syncs of a segment that is being prepared. Few, so that a sync of the log does not wait long for
-/// them.
+/// How many zeros are written at once. Few, so that a sync of the log does not wait long for them.
 pub(super) const PREPARE_BYTES: usize = 1 << 20;
 
 /// The pause before a failed preparation is repeated.
@@ -31,8 +26,6 @@ type Prepared = (Box<dyn File>, u64);
 pub(super) struct NextSegment {
     state: State,
     is_short_of_space: bool,
-    /// Whether the log is waiting for the segment. Then the thread stops writing zeros, because the allocated space reads as zeros, too.
-    is_urgent: Arc<AtomicBool>,
 }
 
 #[derive(Default)]
@@ -48,18 +41,16 @@ enum State {
 
 impl NextSegment {
     /// Starts preparing segment `number`, unless a segment is ready or being prepared.
-    pub(super) fn prepare_ahead(&mut self, disk: &Arc<dyn Disk>, number: u64, bytes: u64, filled_bytes: u64) {
+    pub(super) fn prepare_ahead(&mut self, disk: &Arc<dyn Disk>, number: u64, bytes: u64) {
         if !matches!(self.state, State::None) {
             return;
         }
         let (sender, receiver) = mpsc::sync_channel(1);
         let disk = Arc::clone(disk);
-        let is_urgent = Arc::new(AtomicBool::new(false));
-        self.is_urgent = Arc::clone(&is_urgent);
         let prepare = move || {
             lower_priority(Priority::Low);
             // This fails if the log was closed. The next start finds the file and removes it.
-            let _ = sender.send(prepare(&*disk, number, bytes, filled_bytes, &is_urgent));
+            let _ = sender.send(prepare(&*disk, number, bytes));
         };
         if std::thread::Builder::new().name("wal-prepare".to_owned()).spawn(prepare).is_ok() {
             self.state = State::Preparing(number, receiver);
@@ -105,9 +96,7 @@ impl NextSegment {
 
     /// Returns segment `number` with space for `bytes`. Waits for it, or prepares it now.
     pub(super) fn take(&mut self, disk: &Arc<dyn Disk>, number: u64, bytes: u64) -> io::Result<Prepared> {
-        // Writing zeros may take seconds on a busy disk, and all new records would wait for it.
-        self.is_urgent.store(true, Ordering::Relaxed);
-        let make = || prepare(&**disk, number, bytes, 0, &self.is_urgent);
+        let make = || prepare(&**disk, number, bytes);
         let (made_number, made) = match std::mem::take(&mut self.state) {
             State::Preparing(number, receiver) => (number, receiver.recv().ok().and_then(Result::ok)),
             State::Ready(number, prepared) => (number, Some(prepared)),
@@ -131,30 +120,20 @@ impl Drop for NextSegment {
     }
 }
 
-/// Creates a segment file that reads as zeros and has its space allocated. Writes the first `filled_bytes` as zeros, unless `is_urgent`.
-/// Removes the file if anything fails.
-pub(super) fn prepare(
-    disk: &dyn Disk,
-    number: u64,
-    bytes: u64,
-    filled_bytes: u64,
-    is_urgent: &AtomicBool,
-) -> io::Result<Prepared> {
+/// Creates a segment file that reads as zeros and has its space allocated. Removes the file if anything fails.
+pub(super) fn prepare(disk: &dyn Disk, number: u64, bytes: u64) -> io::Result<Prepared> {
     let name = segment_name(number);
     let prepare = || {
         let file = disk.create(&name)?;
-        let bytes = bytes.next_multiple_of(SECTOR_BYTES as u64);
-        let has_room = file.reserve(bytes)?;
-        file.sync()?; // recovery takes a segment head in a file that is too short for damage
-        let filled_bytes = if has_room { bytes.min(filled_bytes) } else { bytes };
-        let zeros = vec![0; PREPARE_BYTES.min(bytes as usize)];
-        let mut offset = 0;
-        while offset < filled_bytes && !(has_room && is_urgent.load(Ordering::Relaxed)) {
-            let part = &zeros[..zeros.len().min((filled_bytes - offset) as usize)];
-            file.fill_at(offset, part)?;
-            file.sync()?;
-            offset += part.len() as u64;
+        let bytes = bytes.next_multiple_of(file.page_bytes() as u64);
+        if !file.reserve(bytes)? {
+            let zeros = vec![0; PREPARE_BYTES];
+            for offset in (0..bytes).step_by(PREPARE_BYTES) {
+                file.write_at(offset, &zeros[..PREPARE_BYTES.min((bytes - offset) as usize)])?;
+                file.sync()?;
+            }
         }
+        file.sync()?; // recovery takes a segment head in a file that is too short for damage
         disk.sync_names()?;
         Ok((file, bytes))
     };
@@ -162,22 +141,4 @@ pub(super) fn prepare(
         // The first error is reported. If the file cannot be removed, the next attempt replaces it.
         let _ = disk.remove(&name);
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::memory::MemoryDisk;
-    use super::*;
-
-    #[test]
-    fn an_urgent_segment_is_not_filled_with_zeros() {
-        let bytes = 8 * PREPARE_BYTES as u64;
-        let operation_count = |is_urgent| {
-            let disk = MemoryDisk::recording();
-            let (file, file_bytes) = prepare(&disk, 1, bytes, bytes, &AtomicBool::new(is_urgent)).expect("it has room");
-            assert_eq!((file_bytes, file.bytes().expect("it is there")), (bytes, bytes));
-            disk.operation_count()
-        };
-        assert_eq!(operation_count(false) - operation_count(true), 2 * 8, "a write and a sync for each part");
-    }
 }
