@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use quorate_model::NodeId;
-use quorate_model::codec::{DecodeError, FRAME_BYTES_MAX, Wire};
+use quorate_model::codec::{DecodeError, FRAME_BYTES_MAX, HEADER_BYTES, Header, Wire};
 use quorate_tls::{Certificate, Stream};
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -286,6 +286,19 @@ fn admit<M>(
     Ok((from, connection))
 }
 
+/// Makes room for the next read. A long frame gets all of its room at once and little more, so neither it nor the next one is moved later.
+fn make_room(buffer: &mut BytesMut) {
+    let frame_bytes = Header::read(buffer).map_or(0, |header| HEADER_BYTES + header.payload_bytes);
+    if frame_bytes <= READ_BYTES {
+        if buffer.capacity() - buffer.len() < READ_BYTES / 4 {
+            buffer.reserve(READ_BYTES);
+        }
+    } else if buffer.capacity() < frame_bytes {
+        let begun = std::mem::replace(buffer, BytesMut::with_capacity(frame_bytes + HEADER_BYTES));
+        buffer.extend_from_slice(&begun);
+    }
+}
+
 /// Reads messages into the mailboxes until the connection breaks.
 async fn receive<M: Wire + Send + 'static>(
     common: Arc<Common<M>>,
@@ -352,10 +365,8 @@ async fn receive<M: Wire + Send + 'static>(
                 return;
             }
         }
-        if buffer.capacity() - buffer.len() < READ_BYTES / 4 {
-            buffer.reserve(READ_BYTES);
-            has_grown |= buffer.capacity() > KEPT_READ_BYTES_MAX;
-        }
+        make_room(&mut buffer);
+        has_grown |= buffer.capacity() > KEPT_READ_BYTES_MAX;
         match timeout(SILENCE_MAX, stream.read_buf(&mut buffer)).await {
             Ok(Ok(count)) if count > 0 => {
                 common.metrics_of(lane).received_bytes.fetch_add(count as u64, Ordering::Relaxed);
