@@ -106,6 +106,11 @@ impl MemoryShare {
         self.part_of(self.budget.bytes / 8).min(NodeOptions::default().kept_weight_max as u64) as usize
     }
 
+    /// How long a log the keyspace can afford to open, which takes twice that in memory.
+    pub(crate) fn opened_log_bytes(&self) -> u64 {
+        self.part_of(self.budget.bytes / 4)
+    }
+
     /// How many bytes all chains together may keep beyond the budget, while nodes that have left may return.
     pub(crate) fn all_kept_for_absent_bytes(&self) -> usize {
         usize::try_from(self.budget.bytes.saturating_mul(2)).unwrap_or(usize::MAX)
