@@ -14,11 +14,17 @@ from rig.callgrind import under_callgrind
 #: Where Linux's `tcp_info` has `tcpi_data_segs_in`. On loopback, each small write of the other side is one segment.
 DATA_SEGMENTS_IN = struct.Struct("152xI")
 VALUE = "v" * 300
-MESSAGES = {"Range": b"\x0a\x01k", "Put": b"\x0a\x01k\x12\xac\x02" + VALUE.encode()}
+#: The method and the message of each call.
+CALLS = {
+    "Range": ("Range", b"\x0a\x01k"),
+    "Put": ("Put", b"\x0a\x01k\x12\xac\x02" + VALUE.encode()),
+    "Long put": ("Put", b"\x0a\x01l\x12\x80\x7d" + b"v" * 16_000),
+}
 #: For one of 48 calls that come together. Copies that the compiler makes inline are not counted.
 BUDGETS = {
     "Put": {"system calls": 2.2, "allocations": 36, "copied bytes": 51_000},
     "Range": {"system calls": 1.4, "allocations": 29, "copied bytes": 43_000},
+    "Long put": {"system calls": 7, "allocations": 46, "copied bytes": 165_000},
 }
 
 
@@ -30,13 +36,14 @@ class Caller:
         self.connection = h2.connection.H2Connection()
         self.connection.initiate_connection()
 
-    def call(self, method, count, *headers):
+    def call(self, name, count, *headers):
         """The bytes of all answers, and each one's status."""
+        method, message = CALLS[name]
         head = [(":method", "POST"), (":scheme", "http"), (":authority", "node"), (":path", f"/etcdserverpb.KV/{method}")]
         for _ in range(count):
             stream = self.connection.get_next_available_stream_id()
             self.connection.send_headers(stream, [*head, ("content-type", "application/grpc"), *headers])
-            self.connection.send_data(stream, struct.pack(">xI", len(MESSAGES[method])) + MESSAGES[method], end_stream=True)
+            self.connection.send_data(stream, struct.pack(">xI", len(message)) + message, end_stream=True)
         self.socket.sendall(self.connection.data_to_send())
         answers, statuses = b"", []
         while len(statuses) < count:
@@ -50,6 +57,10 @@ class Caller:
 
     def segments(self):
         return DATA_SEGMENTS_IN.unpack(self.socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, DATA_SEGMENTS_IN.size))[0]
+
+
+def io_bytes(node, counter):
+    return int(re.findall(rf"{counter}: (\d+)", pathlib.Path(f"/proc/{node.pid}/io").read_text())[0])
 
 
 def test_gets_that_come_together_are_answered_in_a_few_writes(binary, folder):
@@ -68,21 +79,46 @@ def test_a_page_of_a_megabyte_is_read_from_the_files_once(binary, folder):
     value = b64("v" * 20_000)
     written = [node.call("kv/put", key=b64(f"k{number:03}"), value=value) for number in range(50)][-1]
 
-    def bytes_read():
-        return int(pathlib.Path(f"/proc/{node.pid}/io").read_text().split()[1])
-
     def is_read_once(**options):
         node.call("kv/put", key=b64("later"), value="")  # the store lets go of what a checkpoint has
-        before = bytes_read()
+        before = io_bytes(node, "rchar")
         page = node.call("kv/range", key=b64("k"), range_end=b64("l"), **options)
         assert ([kv["value"] for kv in page["kvs"]], page["count"]) == ([value] * 50, "50")
-        return 900_000 < bytes_read() - before < 1_500_000
+        return 900_000 < io_bytes(node, "rchar") - before < 1_500_000
 
     for number in range(200):
         node.call("kv/put", key=b64(f"z{number}"), value=value)
     until("a checkpoint has all keys of the page", lambda: node.metric("quorate_store_checkpoint_index") > 80)
     until("the present is read once", is_read_once)
     until("so is an old revision", lambda: is_read_once(revision=written["header"]["revision"]))
+
+
+def test_a_conditional_put_does_not_read_the_long_value_that_it_replaces(binary, folder):
+    [node] = Cluster(binary, folder, 1, settings="[bounds]\ncache_bytes = 65536\ncheckpoint_bytes = 1048576").up()
+    until("all features are on", lambda: node.metric("quorate_feature_level") >= 15)
+    revisions = [node.call("kv/put", key=b64(str(number)), value=b64("v" * 200_000))["header"]["revision"] for number in range(40)]
+    until("a checkpoint has half of them", lambda: node.metric("quorate_store_checkpoint_index") > 30)
+    node.call("kv/put", key=b64("later"), value="")  # the store lets go of what a checkpoint has
+    before = io_bytes(node, "rchar")
+    for number, revision in enumerate(revisions[:20]):
+        update = {"compare": [{"key": b64(str(number)), "target": "MOD", "mod_revision": revision}], "success": [{"request_put": {"key": b64(str(number))}}]}
+        assert [node.call("kv/txn", **update).get("succeeded") for _ in range(2)] == [True, None]
+    assert io_bytes(node, "rchar") - before < 5 * 200_000
+
+
+def test_a_long_value_is_written_once_to_the_log_and_once_to_the_store(binary, folder):
+    [node] = Cluster(binary, folder, 1).up()
+    until("all features are on", lambda: node.metric("quorate_feature_level") >= 15)
+    before = io_bytes(node, "wchar")
+    for turn in range(40):
+        puts = [{"request_put": {"key": b64(f"{turn} {number}"), "value": b64("v" * 16_000)}} for number in range(32)]
+        node.call("kv/txn", success=puts)
+    until("a checkpoint has half of them", lambda: node.metric("quorate_store_checkpoint_index") > 20)
+    written = io_bytes(node, "wchar") - before
+    stored = sum(file.stat().st_size for file in node.data.glob("store/keyspaces/*/long-values/*"))
+    value_bytes = 40 * 32 * 16_000
+    assert 0.5 * value_bytes < stored < 1.05 * value_bytes
+    assert written - stored < 1.1 * value_bytes
 
 
 def costs_in(dump):
@@ -105,16 +141,17 @@ def test_puts_and_gets_stay_within_their_budgets(binary, folder):
     node.environment["LD_PRELOAD"] = str(folder / "copies.so")
     caller = Caller(cluster.up()[0])
 
-    def keeps_to_its_budget(method):
-        assert caller.call(method, 48)[1] == [0] * 48
+    def keeps_to_its_budget(name):
+        assert caller.call(name, 48)[1] == [0] * 48
         node.do("GET /version")  # a new connection makes callgrind write its counts
         dumps = sorted(folder.glob("counts-*.*"), key=lambda dump: dump.stat().st_size)
         costs = {what: count / 48 for what, count in costs_in(dumps[-1].read_text()).items()}
         for dump in dumps:
             dump.unlink()
-        print(method, costs)
-        return all(0 < costs[what] <= most for what, most in BUDGETS[method].items())
+        print(name, costs)
+        return all(0 < costs[what] <= most for what, most in BUDGETS[name].items())
 
     # What the node does by the clock can only add to the counts, so one burst within the budget is the proof. A pause between two would count, too.
     until("puts keep to their budget", lambda: keeps_to_its_budget("Put"), 120, pause_s=0)
     until("gets keep to their budget", lambda: keeps_to_its_budget("Range"), 120, pause_s=0)
+    until("long puts keep to their budget", lambda: keeps_to_its_budget("Long put"), 120, pause_s=0)

@@ -65,7 +65,12 @@ impl<T: Table> View<T> {
 
     /// Whether the sweep removed the present version of a key from the changes.
     pub(crate) fn was_swept(&self, place: Place) -> bool {
-        place < self.meta.swept && self.meta.compacted.is_some_and(|compacted| place.revision < compacted)
+        place < self.swept_before()
+    }
+
+    /// The present versions before this place are not among the changes.
+    pub(crate) fn swept_before(&self) -> Place {
+        self.meta.swept.min(Place { revision: self.meta.compacted.unwrap_or_default(), index: 0 })
     }
 
     /// Sweeps until it has passed `work_max` changes and pages. Keys that a range tombstone deleted are buried first, since that creates
@@ -125,9 +130,9 @@ impl<T: Table> View<T> {
     fn prefetch_for_sweep(&self, at: &Bytes, change: &Head) {
         let (_, key) = layout::split_change(at);
         if let Some(previous) = change.summary().previous {
-            layout::with_joined(&layout::change_head(previous), &key, |at| self.table.prefetch(at));
+            layout::with_joined(&layout::change_head(previous), &key, |at| self.table.prefetch(at, |_| false));
         }
-        self.prefetch(&key);
+        self.prefetch_as(&key, |_| false);
     }
 
     fn sweep_one(&mut self, key: &Bytes, record: &Summary, compacted: Revision) {

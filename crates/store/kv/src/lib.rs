@@ -332,13 +332,14 @@ impl<T: Table> Machine for Kv<T> {
 
     fn prefetch(&self, command: &Command) {
         match command {
-            Command::Put(Put { key, .. }) | Command::Delete(Delete { span: Span::Key(key), .. }) => {
-                self.view.prefetch(key);
-            }
+            Command::Put(put) => self.view.prefetch_for(put),
+            Command::Delete(Delete { span: Span::Key(key), .. }) => _ = self.view.prefetch(key),
             Command::Txn(txn) => {
                 for op in &txn.success {
-                    if let Op::Put(Put { key, .. }) | Op::Delete(Delete { span: Span::Key(key), .. }) = op {
-                        self.view.prefetch(key);
+                    match op {
+                        Op::Put(put) => self.view.prefetch_for(put),
+                        Op::Delete(Delete { span: Span::Key(key), .. }) => _ = self.view.prefetch(key),
+                        _ => {}
                     }
                 }
             }

@@ -26,7 +26,7 @@ use super::present::Present;
 use super::range::When;
 use super::ranks::Counted;
 use super::record::{Reading, Record, Version};
-use super::table::Table;
+use super::table::{Head, Table};
 use super::view::View;
 
 /// How many keys are read at once before they are deleted.
@@ -80,9 +80,7 @@ impl<'a, T: Table> Step<'a, T> {
         self.view.bury_if_deleted(key);
         let head = self.view.current_head(key);
         let old = head.as_ref().map(Reading::summary);
-        let needs_value =
-            put.prev_kv || put.ignore_value || old.as_ref().is_some_and(|old| self.view.was_swept(old.place));
-        let old_bytes = head.filter(|_| needs_value).map(|head| self.view.complete(key, head));
+        let old_bytes = head.filter(self.view.needs_old_value(put)).map(|head| self.view.complete(key, head));
         let replaced = old_bytes.clone().map(Record::of);
         let old_version = old.as_ref().and_then(|old| old.version.as_ref());
         let old_lease = old_version.map_or(LeaseId(0), |version| version.lease);
@@ -217,6 +215,17 @@ impl<'a, T: Table> Step<'a, T> {
 }
 
 impl<T: Table> View<T> {
+    /// Begins to fetch what `put` will read.
+    pub(crate) fn prefetch_for(&self, put: &Put) {
+        self.prefetch_as(&put.key, self.needs_old_value(put));
+    }
+
+    /// Whether `put` reads more than the head of the version that it replaces.
+    fn needs_old_value(&self, put: &Put) -> impl Fn(&Head) -> bool + use<T> {
+        let (is_wanted, swept_before) = (put.prev_kv || put.ignore_value, self.swept_before());
+        move |old| is_wanted || Record::place_of(&old.start) < swept_before
+    }
+
     /// Deletes a present key and buries it at once. Returns its version.
     pub(crate) fn delete_present(&mut self, key: &Bytes, old_bytes: Bytes, place: Place) -> Record {
         let old = self.bury(key, old_bytes, place);

@@ -44,9 +44,9 @@ pub trait Table: Clone + Debug + Send + Sync + 'static {
         false
     }
 
-    /// Begins to fetch the entry at `key` from the disk, and does not wait for it.
-    fn prefetch(&self, key: &[u8]) {
-        let _ = key;
+    /// Begins to fetch the entry at `key` from the disk, and does not wait for it. `needs_value` says whether its head is not enough.
+    fn prefetch(&self, key: &[u8], needs_value: impl FnOnce(&Head) -> bool + Send + 'static) {
+        let _ = (key, needs_value);
     }
 
     /// All entries from `from` to before `end` (`None`: to the last), in order.

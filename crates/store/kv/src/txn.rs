@@ -10,12 +10,15 @@
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
+use bytes::Bytes;
+
 use super::budget::{APPLIED_COST_MAX, Budget};
 use super::command::{
     Command, Compare, Comparison, Delete, KeyValue, Op, OpDone, Operand, Put, Range, Refused, Span, Txn, TxnDone,
 };
 use super::mvcc::Step;
 use super::range::When;
+use super::record::{Reading as _, Record};
 use super::table::Table;
 use super::view::View;
 use quorate_model::Feature;
@@ -162,6 +165,11 @@ impl<T: Table> View<T> {
     }
 
     pub(crate) fn holds(&self, compare: &Compare, budget: &mut Budget) -> bool {
+        if let Span::Key(key) = &compare.span
+            && !matches!(compare.operand, Operand::Value(_))
+        {
+            return fits(compare, self.with_cut_value(key, budget).as_ref());
+        }
         let (mut met, mut all) = (false, true);
         self.visit(&compare.span, When::Now, budget, &mut |key, record, _| {
             let kv = record.key_value(key.clone()).expect("a present record has a version");
@@ -170,6 +178,15 @@ impl<T: Table> View<T> {
             if all { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
         if met { all } else { fits(compare, None) }
+    }
+
+    /// A present key with only the start of its value. It pays as [`View::visit`] does, so that all releases refuse the same commands.
+    fn with_cut_value(&self, key: &Bytes, budget: &mut Budget) -> Option<KeyValue> {
+        let head = self.current_head(key).filter(|_| !budget.is_over())?;
+        budget.look(key.len() + head.summary().value_bytes()).continue_value()?;
+        Record::of(head.start)
+            .key_value(key.clone())
+            .filter(|_| self.visible_share().is_none_or(|share| share.has(key)))
     }
 }
 

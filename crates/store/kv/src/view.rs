@@ -154,9 +154,14 @@ impl<T: Table> View<T> {
 
     /// Begins to fetch a key, if reading it would probably wait for a disk. Returns whether it did.
     pub fn prefetch(&self, key: &[u8]) -> bool {
+        self.prefetch_as(key, |_| true)
+    }
+
+    /// The same, but a long value is fetched only if `needs_value` says so.
+    pub(crate) fn prefetch_as(&self, key: &[u8], needs_value: impl FnOnce(&Head) -> bool + Send + 'static) -> bool {
         let is_cold = self.is_cold();
         if is_cold {
-            layout::with_joined(&[layout::CURRENT], key, |at| self.table.prefetch(at));
+            layout::with_joined(&[layout::CURRENT], key, |at| self.table.prefetch(at, needs_value));
         }
         is_cold
     }

@@ -14,6 +14,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
+use super::long_values::Stored;
+
 /// How many reads of all stores of the process may wait for the disk at once.
 const THREAD_COUNT: usize = 16;
 /// How many more may wait for a thread.
@@ -58,21 +60,21 @@ pub(super) struct Prefetched(Mutex<Found>);
 
 #[derive(Default)]
 struct Found {
-    entries: HashMap<Bytes, Option<Bytes>>,
+    entries: HashMap<Bytes, Option<Stored>>,
     bytes: usize,
 }
 
-fn entry_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
-    key.len() + value.map_or(0, <[u8]>::len)
+fn entry_bytes(key: &[u8], value: Option<&Stored>) -> usize {
+    key.len() + value.map_or(0, Stored::bytes)
 }
 
 impl Prefetched {
-    pub(super) fn insert(&self, key: Bytes, value: Option<&[u8]>) {
+    pub(super) fn insert(&self, key: Bytes, value: Option<&Stored>) {
         let bytes = entry_bytes(&key, value);
         if bytes > ENTRY_BYTES_MAX {
             return;
         }
-        let value = value.map(Bytes::copy_from_slice);
+        let value = value.map(Stored::detached);
         let mut found = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if found.entries.len() >= QUEUE_LEN_MAX || found.bytes + bytes > PREFETCHED_BYTES_MAX {
             *found = Found::default(); // those that came too late are never taken
@@ -83,10 +85,10 @@ impl Prefetched {
     }
 
     /// `Some(None)` if the key is known to be absent.
-    pub(super) fn take(&self, key: &[u8]) -> Option<Option<Bytes>> {
+    pub(super) fn take(&self, key: &[u8]) -> Option<Option<Stored>> {
         let mut found = self.0.try_lock().ok()?;
         let value = found.entries.remove(key)?;
-        found.bytes -= entry_bytes(key, value.as_deref());
+        found.bytes -= entry_bytes(key, value.as_ref());
         Some(value)
     }
 }
@@ -121,7 +123,8 @@ mod tests {
     #[test]
     fn entries_that_nobody_takes_are_bounded() {
         let prefetched = Prefetched::default();
-        (0..=u8::MAX).for_each(|key| prefetched.insert(vec![key].into(), Some(&[0; ENTRY_BYTES_MAX - 1])));
+        let value = Stored::Whole(vec![0; ENTRY_BYTES_MAX - 1].into());
+        (0..=u8::MAX).for_each(|key| prefetched.insert(vec![key].into(), Some(&value)));
         let kept = (0..=u8::MAX).filter_map(|key| prefetched.take(&[key])).count();
         assert_eq!(kept, PREFETCHED_BYTES_MAX / ENTRY_BYTES_MAX);
     }

@@ -182,7 +182,7 @@ impl DiskTable {
         if self.is_cold()
             && let Some(found) = self.snapshot.prefetched.take(key)
         {
-            return found.map(Stored::Whole);
+            return found;
         }
         with_entry_key(key, |key| self.read(self.stored.coldness.time(|| self.snapshot.get(key))))
     }
@@ -235,7 +235,7 @@ impl Table for DiskTable {
         self.resident.is_none() && self.stored.coldness.is_cold()
     }
 
-    fn prefetch(&self, key: &[u8]) {
+    fn prefetch(&self, key: &[u8], needs_value: impl FnOnce(&Head) -> bool + Send + 'static) {
         if key.len() > KEY_BYTES_MAX || self.overlay.get(key).is_some() {
             return;
         }
@@ -243,11 +243,14 @@ impl Table for DiskTable {
         let (snapshot, key) = (Arc::downgrade(&self.snapshot), entry_key(key));
         let coldness = Arc::clone(&self.stored.coldness);
         prefetch::begin(move || {
+            let Some(snapshot) = snapshot.upgrade() else { return };
+            let read = || match snapshot.get(&key)? {
+                Some(found) if needs_value(&found.clone().head()) => snapshot.whole(found).map(Stored::Whole).map(Some),
+                found => Ok(found),
+            };
             // The real read meets any error again.
-            if let Some(snapshot) = snapshot.upgrade()
-                && let Ok(found) = coldness.time(|| snapshot.get_whole(&key))
-            {
-                snapshot.prefetched.insert(key.slice(1..), found.as_deref());
+            if let Ok(found) = coldness.time(read) {
+                snapshot.prefetched.insert(key.slice(1..), found.as_ref());
             }
         });
     }
@@ -435,7 +438,7 @@ mod tests {
         let (folder, key) = (tempfile::TempDir::new()?, Resident::FROM);
         let mut table = Store::open(folder.path(), &StoreOptions::with_cache(0))?.table("kv")?;
         let prefetch = |table: &DiskTable| {
-            table.prefetch(key);
+            table.prefetch(key, |_| true);
             while Arc::weak_count(&table.snapshot) > 0 {
                 std::thread::yield_now();
             }
@@ -452,7 +455,7 @@ mod tests {
             table.refresh();
             assert_eq!((table.is_cold(), table.get(key)), (true, value.clone()));
             prefetch(&table);
-            assert_eq!(table.snapshot.prefetched.take(key), Some(value));
+            assert_eq!(table.snapshot.prefetched.take(key), Some(value.map(Stored::Whole)));
         }
         Ok(())
     }

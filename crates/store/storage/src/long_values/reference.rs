@@ -16,6 +16,7 @@ const CHECKSUM_AT: usize = LEN_AT + 4;
 const HEAD_AT: usize = CHECKSUM_AT + 8;
 
 /// A value, or the way to it.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Stored {
     Whole(Bytes),
     Apart(Reference),
@@ -33,6 +34,21 @@ impl Stored {
             Self::Apart(reference) => reference.head(),
         }
     }
+
+    /// What it takes in memory.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Self::Whole(bytes) | Self::Apart(Reference(bytes)) => bytes.len(),
+        }
+    }
+
+    /// The same, without the engine's block in which it was found.
+    pub fn detached(&self) -> Self {
+        match self {
+            Self::Whole(value) => Self::Whole(Bytes::copy_from_slice(value)),
+            Self::Apart(reference) => Self::Apart(reference.detached()),
+        }
+    }
 }
 
 fn looks_like_reference(value: &[u8]) -> bool {
@@ -45,7 +61,7 @@ pub(super) fn belongs_apart(value: &[u8], is_allowed: bool) -> bool {
 }
 
 /// The mark, the number of a file, and the offset, length, checksum and head of a value in it. Numbers are big-endian.
-#[derive(Clone)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Reference(Bytes);
 
 impl Reference {
