@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags};
 
-use super::format::{SECTOR_BYTES, is_zero};
+use super::format::is_zero;
 
 /// A folder that holds one log. All errors are those of the operating system.
 pub trait Disk: Send + Sync {
@@ -101,9 +101,7 @@ pub trait File: Send {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
     /// The unit in which the file is best written.
-    fn page_bytes(&self) -> usize {
-        SECTOR_BYTES
-    }
+    fn page_bytes(&self) -> usize;
 
     /// Lets writes go past the page cache, if the file system can. They must be whole pages then, also in memory, and nothing may be read.
     fn bypass_cache(&self) {}

@@ -34,9 +34,8 @@ use super::write_buffer::WriteBuffer;
 /// for the records that are being written when the disk becomes full.
 const FIRST_SEGMENT_BYTES: u64 = 4 << 20;
 
-/// The size of the writes of a base. Larger ones would need fresh memory, which takes more time than the records, and new records wait
-/// until the base is written.
-const BASE_WRITE_BYTES: usize = 256 << 10;
+/// The size of the writes of a base. New records wait until it is written, and each write waits for the disk.
+const BASE_WRITE_BYTES: usize = 2 << 20;
 
 /// What was found when a log was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -330,6 +330,11 @@ impl File for MemoryFile {
         result
     }
 
+    /// More than a sector, so that crashes also meet writes of sectors that were synced before.
+    fn page_bytes(&self) -> usize {
+        2 * SECTOR_BYTES
+    }
+
     fn reserve(&self, bytes: u64) -> io::Result<bool> {
         let mut inner = self.disk.inner();
         if matches!(inner.fault, Some((0, Fault::Full))) {
