@@ -113,12 +113,15 @@ def test_a_long_value_is_written_once_to_the_log_and_once_to_the_store(binary, f
     for turn in range(40):
         puts = [{"request_put": {"key": b64(f"{turn} {number}"), "value": b64("v" * 16_000)}} for number in range(32)]
         node.call("kv/txn", success=puts)
-    until("a checkpoint has half of them", lambda: node.metric("quorate_store_checkpoint_index") > 20)
-    written = io_bytes(node, "wchar") - before
-    stored = sum(file.stat().st_size for file in node.data.glob("store/keyspaces/*/long-values/*"))
     value_bytes = 40 * 32 * 16_000
-    assert 0.5 * value_bytes < stored < 1.05 * value_bytes
-    assert written - stored < 1.1 * value_bytes
+
+    def stored():
+        return sum(file.stat().st_size for file in node.data.glob("store/keyspaces/*/long-values/*"))
+
+    until("the store has half of them", lambda: stored() > value_bytes / 2)
+    written = io_bytes(node, "wchar") - before
+    assert stored() < 1.05 * value_bytes
+    assert written - stored() < 1.1 * value_bytes
 
 
 def costs_in(dump):

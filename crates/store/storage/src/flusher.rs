@@ -20,6 +20,7 @@ use super::long_values::{Cleaner, Stored, ValueFiles, Writer};
 use super::merge::{BoxedSource, Change, End, Merge, changes_of};
 use super::prefetch::Coldness;
 use super::resident::Allowance;
+use super::side_thread::SideThread;
 use super::{MARKER_KEY, StoreError, engine_error};
 use quorate_metrics::Histogram;
 use quorate_runtime::background::{Priority, lower_priority};
@@ -128,7 +129,9 @@ pub(super) struct Shared {
     pub(super) disk_space: Arc<DiskSpace>,
     pub(super) allowance: Arc<Allowance>,
     /// The thread that merges a table to free space.
-    reclaiming: Mutex<Option<JoinHandle<()>>>,
+    pub(super) reclaiming: SideThread,
+    /// The thread that keeps the levels of a table in proportion.
+    pub(super) balancing: SideThread,
     /// See [`Store::reclaimed`](super::Store::reclaimed).
     pub(super) reclaimed: AtomicU64,
 }
@@ -164,7 +167,8 @@ impl Flusher {
             run_count: AtomicU64::new(0),
             disk_space,
             allowance,
-            reclaiming: Mutex::default(),
+            reclaiming: SideThread::default(),
+            balancing: SideThread::default(),
             reclaimed: AtomicU64::new(0),
             folder,
         });
@@ -191,11 +195,12 @@ impl Drop for Flusher {
         self.shared.state().is_closing = true;
         self.shared.wake.notify_one();
         self.shared.disk_space.close();
-        let reclaiming = || self.shared.reclaiming().take();
-        for thread in self.thread.take().into_iter().chain(std::iter::from_fn(reclaiming)) {
+        if let Some(thread) = self.thread.take() {
             // A panic of the thread was logged, and no one is left to return an error to.
             let _ = thread.join();
         }
+        self.shared.balancing.join();
+        self.shared.reclaiming.join();
     }
 }
 
@@ -203,10 +208,6 @@ impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
         // The state is consistent after each statement, so it is still valid if a thread has panicked with the lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn reclaiming(&self) -> MutexGuard<'_, Option<JoinHandle<()>>> {
-        self.reclaiming.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Lets the thread drop `garbage`.
@@ -344,6 +345,7 @@ impl Shared {
         let published = Published { number: newest.number, snapshot, marker: newest.marker.clone() };
         *stored.published.lock().unwrap_or_else(PoisonError::into_inner) = published;
         self.reclaimed.fetch_add((has_obsolete || is_cleaning).into(), Ordering::Relaxed);
+        self.balance_levels(keyspace);
         // Release: a thread that reads the new number also sees what was published before.
         stored.flushed.store(newest.number, Ordering::Release);
         self.run_count.store(keyspace.tree.l0_run_count() as u64, Ordering::Relaxed);
@@ -393,8 +395,8 @@ impl Shared {
     }
 }
 
-/// Marks the store as failed if its thread panics, so that the node ends.
-struct FailsWithThread<'a>(&'a Shared);
+/// Marks the store as failed if one of its threads panics, so that the node ends.
+pub(super) struct FailsWithThread<'a>(pub(super) &'a Shared);
 
 impl Drop for FailsWithThread<'_> {
     fn drop(&mut self) {

@@ -38,6 +38,7 @@ mod excess_runs;
 mod flusher;
 mod generations;
 mod keyspace_list;
+mod levels;
 mod long_values;
 mod merge;
 mod partitions;
@@ -45,6 +46,7 @@ mod prefetch;
 mod reclaim;
 mod resident;
 mod runs;
+mod side_thread;
 mod table;
 mod verify;
 
@@ -259,7 +261,7 @@ impl Store {
         self.flusher.shared.commit_time.distribution()
     }
 
-    /// How many sorted runs of one table waited to be merged when the last checkpoint was written. Merges start at four.
+    /// How many sorted runs of one table waited to be merged when the last checkpoint was written. Merges start at three or four.
     #[must_use]
     pub fn run_count(&self) -> u64 {
         self.flusher.shared.run_count.load(Ordering::Relaxed)
@@ -272,7 +274,8 @@ impl Store {
         let shared = &self.flusher.shared;
         self.run_count() >= runs::BEHIND_COUNT
             && shared.database.active_compactions() == 0
-            && shared.reclaiming().as_ref().is_none_or(|thread| thread.is_finished())
+            && !shared.reclaiming.is_busy()
+            && !shared.balancing.is_busy()
     }
 
     /// Rises whenever further checkpoints would free space: they empty files of long values, and release files that were given up. Such a

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 
 use fjall::{AbstractTree as _, Keyspace};
 
-use super::flusher::Shared;
+use super::flusher::{FailsWithThread, Shared};
 use quorate_runtime::background::{Priority, lower_priority};
 
 /// Smaller tables are not merged.
@@ -32,25 +32,19 @@ impl Shared {
         // Each tombstone is dropped together with one entry. The other entries are assumed to have the average size.
         let kept_share = entries.saturating_sub(2 * tombstones) as f64 / entries as f64;
         let kept_bytes = (bytes as f64 * kept_share) as u64;
-        let mut reclaiming = self.reclaiming();
-        if !self.disk_space.has(kept_bytes) || reclaiming.as_ref().is_some_and(|thread| !thread.is_finished()) {
+        if !self.disk_space.has(kept_bytes) {
             return; // the next checkpoint tries again
         }
         let (shared, table) = (Arc::clone(self), table.clone());
         let reclaim = move || {
             lower_priority(Priority::Lowest);
+            let _fails = FailsWithThread(&shared);
             shared.disk_space.set_merge_bytes(kept_bytes);
             let outcome = table.major_compact();
             shared.disk_space.set_merge_bytes(table.disk_space());
-            match outcome {
-                Ok(()) => drop(shared.reclaimed.fetch_add(1, Ordering::Relaxed)),
-                Err(_) if shared.disk_space.is_closing() => {} // the merge starts again after a restart
-                Err(error) => {
-                    shared.fail(&error);
-                }
-            }
+            shared.reclaimed.fetch_add(outcome.is_ok().into(), Ordering::Relaxed);
+            shared.end_merge(outcome);
         };
-        // If no thread can start, the next checkpoint tries again.
-        *reclaiming = std::thread::Builder::new().name("store-reclaim".to_owned()).spawn(reclaim).ok();
+        self.reclaiming.start("store-reclaim", reclaim);
     }
 }

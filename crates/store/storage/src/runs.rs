@@ -12,7 +12,7 @@ use fjall::{AbstractTree as _, Keyspace, PersistMode};
 
 use super::flusher::Shared;
 
-/// The most runs that may wait to be merged. Merges start at four.
+/// The most runs that may wait to be merged. Merges start at three or four.
 pub(super) const RUN_COUNT_MAX: usize = 100;
 /// With so many, merges are far behind.
 pub(super) const BEHIND_COUNT: u64 = 8;
