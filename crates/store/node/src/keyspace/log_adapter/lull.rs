@@ -1,4 +1,4 @@
-//! A lull: when the writes to a keyspace pause, it makes a checkpoint and cuts its log, since it may be about to sleep.
+//! A lull: when the writes to a keyspace pause, it makes a checkpoint and cuts its log. That frees their memory, and it may be about to sleep.
 //!
 //! A keyspace that wakes reads its whole log into memory before the [budget](crate::memory) can act, and many may wake at once.
 
@@ -12,6 +12,8 @@ use super::{Checkpoints, Observation, Replica, Role, SMALL_LOG_BYTES};
 
 /// After so long without a new entry, the checkpoint begins. That leaves it three seconds before the keyspace can sleep.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
+/// The same for the default keyspace, which never sleeps.
+const DEFAULT_PAUSE_MIN: Duration = Duration::from_secs(30);
 
 /// See the module.
 #[derive(Default)]
@@ -37,16 +39,14 @@ impl Lull {
         }
     }
 
-    /// Orders the checkpoint of a lull. The default keyspace never sleeps, and needs none.
+    /// Orders the checkpoint of a lull.
     pub fn checkpoint(&mut self, replica: &mut Replica, observation: &Observation, cx: &mut AdapterContext<'_, Role>) {
-        if replica.secondary.is_none() {
-            return;
-        }
+        let pause_min = if replica.secondary.is_some() { PAUSE_MIN } else { DEFAULT_PAUSE_MIN };
         let standing = replica.member(cx).standing();
         if standing.last != self.last || standing.applied < standing.last || standing.is_joining {
             *self = Self { last: standing.last, since: cx.now, step: Step::Checkpoint };
         }
-        let is_due = self.step == Step::Checkpoint && cx.now - self.since >= PAUSE_MIN;
+        let is_due = self.step == Step::Checkpoint && cx.now - self.since >= pause_min;
         if !is_due || cx.wal().bytes() <= SMALL_LOG_BYTES || cx.wal().is_short_of_space() {
             return;
         }
