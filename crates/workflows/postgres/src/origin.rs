@@ -30,10 +30,11 @@ use crate::{Failure, Reason};
 /// How long a host may take to answer, with the wait for its spare connection.
 const ANSWER_WITHIN: Duration = Duration::from_secs(6);
 /// The columns of a [`Server`]. A standby has the timeline 0. Statistics survive a clean restart, and begin again after a crash.
-const SERVER: &str = "(SELECT system_identifier FROM pg_catalog.pg_control_system()), pg_catalog.current_database(), \
+/// Each branch asks this, and a view or a subquery would take longer to plan than most statements take to run.
+const SERVER: &str = "(pg_catalog.pg_control_system()).system_identifier, pg_catalog.current_database(), \
     CASE WHEN pg_catalog.pg_is_in_recovery() THEN '0' \
     ELSE pg_catalog.left(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()), 8) END, \
-    (SELECT extract(epoch FROM stats_reset) FROM pg_catalog.pg_stat_bgwriter)";
+    extract(epoch FROM pg_catalog.pg_stat_get_bgwriter_stat_reset_time())";
 const SERVER_COLUMN_COUNT: usize = 4;
 const PREPARED: &str = "SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = pg_catalog.current_database()";
 /// Where the server's timeline forked, if it was promoted since it started. Recovery from a crash sets only the position.
