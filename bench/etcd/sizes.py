@@ -4,9 +4,9 @@
     bench/etcd/sizes.py
     bench/etcd/sizes.py --rows put-4k put-16k --rounds 3
 
-Each row starts three new nodes of each system, as `headline.py` does. The clients share 9 connections, and 1,000 clients share 99.
+Each row starts new nodes of each system, three unless its name says otherwise. The clients share 9 connections, and 1,000 clients share 99.
 Bytes written are those of the nodes' processes, from the load's beginning until they rest.
-The first six rows take 4 minutes together. The row `10-gb` takes far longer, and its nodes hold 30 GB of values.
+The first six rows take 4 minutes together. The last two take as long each, and `10-gb` needs 20 GB of disk.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from headline import ETCD_QUOTA, Figures, Load, add_systems, measure, rest, syst
 class Row:
     title: str
     load: Load
+    nodes: int = 3
 
 
 ROWS = {
@@ -36,7 +37,7 @@ ROWS = {
     "put-4k": Row("put, 4 KB, 64 clients", Load("put", 64, 10_000, 4 << 10, 3)),
     "put-16k": Row("put, 16 KB, 64 clients", Load("put", 64, 10_000, 16 << 10, 3)),
     "put-256k": Row("put, 256 KB, 16 clients", Load("put", 16, 760, 256 << 10, 3)),
-    "10-gb": Row("put, 10 KB, a store of 10 GB", Load("put", 64, 1_000_000, 10_000, 3)),
+    "10-gb": Row("put, 10 KB, one node with 10 GB", Load("put", 64, 1_000_000, 10_000, 9), nodes=1),
     "2m-keys": Row("put among 2,000,000 keys", Load("put", 64, 2_000_000, 256, 3)),
 }
 
@@ -45,9 +46,10 @@ def written_bytes(cluster: Cluster) -> int:
     return sum(int(pathlib.Path(f"/proc/{node.pid}/io").read_text().split("write_bytes:")[1].split()[0]) for node in cluster)
 
 
-def one_round(kind: str, binary: str, load: Load, seconds: float) -> Figures:
+def one_round(kind: str, binary: str, row: Row, seconds: float) -> Figures:
+    load = row.load
     with tempfile.TemporaryDirectory(prefix="bench-", dir=ROOT / "target") as home:
-        cluster = new_cluster(kind, home, 3, binary, flags=[ETCD_QUOTA] if kind == "etcd" else [])
+        cluster = new_cluster(kind, home, row.nodes, binary, flags=[ETCD_QUOTA] if kind == "etcd" else [])
         try:
             settle(cluster.up())
             measure(cluster, dataclasses.replace(load, kind="fill", clients=8), seconds)
@@ -88,7 +90,7 @@ def main() -> None:
         for number in range(1, args.rounds + 1):
             for system, (kind, binary) in compared.items():
                 print(f"{name}, round {number} of {args.rounds}: {system}", file=sys.stderr, flush=True)
-                rounds[system].append(one_round(kind, binary, ROWS[name].load, args.seconds))
+                rounds[system].append(one_round(kind, binary, ROWS[name], args.seconds))
         lines += lines_of(ROWS[name], rounds)
     say(table(["load", "system", "a second", "times etcd's", "CPU, times etcd's", "p99, ms", "p99.9, ms", "bytes written for a byte"], lines))
 
