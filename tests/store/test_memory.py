@@ -93,3 +93,19 @@ def test_a_small_value_does_not_keep_the_buffer_in_which_it_came(binary, folder)
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(put_often, range(8)))
     assert anonymous_mib(node) - before < 16  # with the buffers, it is 32 MiB
+
+
+def test_the_default_keyspace_cuts_its_log_when_writes_pause(binary, folder):
+    [node] = Cluster(binary, folder, 1).up()
+    value = b64("v" * 100_000)
+
+    def is_long_after_writes():
+        for number in range(30):
+            node.call("kv/put", key=b64(f"k{number}"), value=value)
+        return node.metric("quorate_wal_bytes") > 2 << 20
+
+    until("the cuts of a new cluster are over", lambda: node.metric("quorate_feature_level") >= 15)
+    until("the log is long", is_long_after_writes)
+    until("the log is short", lambda: node.metric("quorate_wal_bytes") < 1 << 20, 120)
+    node.restart()
+    assert [kv["value"] for kv in node.call("kv/range", key=b64("k"), range_end=b64("l"))["kvs"]] == [value] * 30
