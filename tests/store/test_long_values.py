@@ -8,6 +8,8 @@ from rig import Cluster, b64, run, until
 
 VALUE_BYTES, KEY_COUNT = 100_000, 100
 SETTINGS = "[bounds]\ncache_bytes = 65536\ncheckpoint_bytes = 1048576"
+#: How a segment of the log begins that has a base.
+BASE_HEAD = b"QrSegmnt\3\0\0\0\1\0\0\0"
 
 
 def value(number, turn=0):
@@ -74,3 +76,22 @@ def test_a_restored_cluster_has_the_values(binary, folder):
     new.start()
     new.wait()
     assert values_at(new) == [value(number) for number in range(KEY_COUNT)]
+
+
+def test_a_node_that_is_killed_between_a_base_and_its_checkpoint_loses_nothing(binary, folder):
+    [node] = filled(binary, folder, 1)
+    written = {number: 0 for number in range(KEY_COUNT)}
+
+    def is_killed_before_a_cut():
+        turn = max(written.values()) + 1
+        for number in range(10 + turn % 7):
+            put(node, [number], turn)
+            written[number] = turn
+        node.kill()
+        heads = [segment.open("rb").read(16) for segment in node.data.glob("log/*.wal")]
+        node.restart()
+        assert values_at(node) == [value(number, turn) for number, turn in written.items()]
+        return heads.count(BASE_HEAD) > 1
+
+    for _ in range(3):
+        until("a kill leaves two bases", is_killed_before_a_cut, 120, pause_s=0)

@@ -127,6 +127,8 @@ features! {
     RequestLimits: 15, StoredData;
     /// A store keeps long values in files of their own.
     LongValues: 15, StoredData;
+    /// A busy log is cut without writing its newest entries again.
+    BasesAhead: 15, StoredData;
     /// Nodes pass on renewals of leases, alarms, checksums, compactions and reads of versions.
     RoutedRequests: 15, Messages;
 }

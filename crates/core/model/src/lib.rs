@@ -17,7 +17,7 @@ pub mod process;
 pub mod quorum;
 pub mod time;
 
-pub use codec::{DecodeError, Reader, Wire, decode_count};
+pub use codec::{DecodeError, Reader, Wire, Writer, decode_count};
 pub use level::{Feature, LEVEL_MAX};
 pub use machine::Machine;
 pub use outbox::{AlarmChange, Outbox};

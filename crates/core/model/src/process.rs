@@ -9,6 +9,7 @@
 //!
 //! Source: Elnozahy et al., "A Survey of Rollback-Recovery Protocols", 2002, section 2.4 (output commit).
 
+use alloc::vec::Vec;
 use core::fmt::Debug;
 use core::ops::Range;
 use core::time::Duration;
@@ -35,6 +36,17 @@ pub trait Process: Sized {
 
     /// The shortest log that has the same durable state: a snapshot.
     fn compact(&self) -> impl Iterator<Item = Self::Record>;
+
+    /// How far the storage that the process has beside its log is durable, if it has any.
+    fn stored(&self) -> u64 {
+        0
+    }
+
+    /// What [`Process::compact`] would return if that storage had all that the process has applied, and how far it would be durable then.
+    /// These records may replace the log up to now only once [`Process::stored`] is that far.
+    fn compact_ahead(&self) -> (u64, Vec<Self::Record>) {
+        (0, self.compact().collect())
+    }
 }
 
 /// What a process receives.

@@ -1,9 +1,8 @@
 //! The two kinds of message in a protocol: local ones, and those between nodes. Only the second kind needs an encoding.
 
-use alloc::vec::Vec;
 use core::fmt::{self, Debug};
 
-use quorate_model::{DecodeError, Reader, Wire};
+use quorate_model::{DecodeError, Reader, Wire, Writer};
 
 /// A message of a protocol with the local messages `L` and the messages between nodes `P`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -32,7 +31,7 @@ impl<L, P> From<L> for Message<L, P> {
 
 impl<L, P: Wire> Wire for Message<L, P> {
     /// A local message has no bytes. If it is sent to another node by mistake, that node fails to decode it.
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         match self {
             Self::Local(_) => {}
             Self::Peer(message) => message.encode(out),

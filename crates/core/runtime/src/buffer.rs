@@ -6,6 +6,8 @@
 
 use std::collections::VecDeque;
 
+use quorate_model::Writer;
+
 /// A buffer of up to this capacity is never trimmed.
 const KEPT_BYTES_MAX: usize = 64 << 10;
 
@@ -26,6 +28,15 @@ impl<T> Trim for VecDeque<T> {
     fn trim(&mut self) {
         if is_oversized::<T>(self.len(), self.capacity()) {
             self.shrink_to_fit();
+        }
+    }
+}
+
+/// A writer is emptied all the time, so it is trimmed only then.
+impl Trim for Writer {
+    fn trim(&mut self) {
+        if self.is_empty() && self.capacity() > KEPT_BYTES_MAX {
+            *self = Self::default();
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::label::{Label, Labelled};
-use quorate_model::{Context, DecodeError, Event, LEVEL_MAX, NodeId, Pid, Process, Reader, Wire};
+use quorate_model::{Context, DecodeError, Event, LEVEL_MAX, NodeId, Pid, Process, Reader, Wire, Writer};
 use quorate_runtime::host::{AdapterContext, Host, HostAdapter, HostConfig, HostError, StoreFailure};
 use quorate_runtime::net::NetConfig;
 use quorate_runtime::wal::{Folder, Options, inspect};
@@ -122,7 +122,7 @@ impl Wire for Message {
         matches!(self, Self::Mine(_))
     }
 
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         let (kind, count) = match self {
             Self::Add => (0, 0),
             Self::Added(count) => (1, *count),
@@ -151,7 +151,7 @@ impl Wire for Message {
 }
 
 impl Wire for Record {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         let (kind, count) = match self {
             Self::Mine(count) => (0, count),
             Self::Theirs(count) => (1, count),

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_model::codec::put_frame;
 use quorate_model::level::LEVEL_OF_PREVIOUS_RELEASE;
-use quorate_model::{DecodeError, LEVEL_MAX, NodeId, Pid, Reader, Wire};
+use quorate_model::{DecodeError, LEVEL_MAX, NodeId, Pid, Reader, Wire, Writer};
 use quorate_runtime::net::{
     Hello, Inbound, Lane, Levels, Net, NetConfig, Release, Supported, decode_message, take_frame,
 };
@@ -344,7 +344,7 @@ enum ChainMessage {
 }
 
 impl Wire for ChainMessage {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         match self {
             Self::Entries(bytes) => bytes.encode(out),
             Self::Renew => Bytes::new().encode(out),

@@ -14,6 +14,9 @@ use rand_chacha::ChaCha8Rng;
 /// The result of all records: the last payload of each stream.
 type State = BTreeMap<u64, Bytes>;
 
+/// The stream with the number of a base ahead.
+const AHEAD: u64 = 9;
+
 fn identity() -> Identity {
     Identity { cluster: "test".to_owned(), node: NodeId(1) }
 }
@@ -42,11 +45,13 @@ struct Run {
     states: Vec<State>,
     /// Acknowledgements: the number of disk operations, and the number of records that were acknowledged by then.
     acknowledged: Vec<(usize, usize)>,
+    /// For each base: the number of disk operations from which on recovery may rely on it.
+    bases: Vec<usize>,
 }
 
 impl Run {
     fn of_a_new_log() -> Self {
-        Self { states: vec![State::new()], acknowledged: Vec::new() }
+        Self { states: vec![State::new()], acknowledged: Vec::new(), bases: Vec::new() }
     }
 
     fn record_count(&self) -> usize {
@@ -85,14 +90,40 @@ impl Run {
     }
 
     fn compact(&mut self, log: &mut Log) -> Result<(), WalError> {
+        self.bases.push(0);
         let base = self.states.last().into_iter().flatten();
         log.compact(base.map(|(&stream, payload)| (stream, payload.clone())))
     }
 
+    /// A base ahead is wrong until its cut. So this one has a mark, which shows whether recovery has relied on it.
+    fn compact_ahead(&mut self, log: &mut Log) -> Result<(), WalError> {
+        self.bases.push(usize::MAX);
+        let number = Bytes::from(vec![self.bases.len() as u8]);
+        let base = self.states.last().into_iter().flatten().map(|(&stream, payload)| (stream, payload.clone()));
+        log.compact_ahead(base.chain([(AHEAD, number)]))
+    }
+
+    fn cut(&mut self, log: &mut Log, disk: &MemoryDisk) -> Result<(), WalError> {
+        if let Some(from) = self.bases.last_mut() {
+            *from = disk.operation_count().min(*from);
+        }
+        log.cut()
+    }
+
+    /// Takes the mark of a base ahead out of the `state` after a crash `at` an operation, and checks that its cut had begun by then.
+    fn without_mark(&self, mut state: State, at: usize, story: &str) -> State {
+        if let Some(number) = state.remove(&AHEAD) {
+            assert!(self.bases[usize::from(number[0]) - 1] <= at, "{story}: a base was used before its cut");
+        }
+        state
+    }
+
     fn step(&mut self, log: &mut Log, disk: &MemoryDisk, rng: &mut ChaCha8Rng) -> Result<(), WalError> {
-        match rng.random_range(0..10) {
+        match rng.random_range(0..13) {
             0 => self.compact(log),
             1 => log.mark_synced(),
+            2 | 3 => self.compact_ahead(log),
+            4 => self.cut(log, disk),
             _ => self.write(log, disk, rng),
         }
     }
@@ -129,7 +160,7 @@ fn crash_everywhere(seeds: std::ops::Range<u64>, images: usize) -> usize {
         let (mut log, _, _) = open(&disk).expect("an empty disk takes a log");
         let made_at = disk.operation_count();
         let mut run = Run::of_a_new_log();
-        for _ in 0..12 {
+        for _ in 0..14 {
             run.step(&mut log, &disk, &mut rng).expect("no fault was injected");
         }
         drop(log);
@@ -141,10 +172,10 @@ fn crash_everywhere(seeds: std::ops::Range<u64>, images: usize) -> usize {
                 let opened_at = crashed.operation_count();
                 let (log, recovered, state) = open(&crashed).unwrap_or_else(|error| panic!("{story}: {error}"));
                 assert!(at < made_at || !recovered.is_new, "{story}: the log was made anew");
-                let kept = run.judge(&recovered, &state, acknowledged, &story);
+                let kept = run.judge(&recovered, &run.without_mark(state, at, &story), acknowledged, &story);
                 image_count += 1;
                 if image == 0 {
-                    image_count += crash_again(&run, log, (&crashed, opened_at), kept, &mut rng, &story);
+                    image_count += crash_again(&run, log, (&crashed, opened_at), (kept, at), &mut rng, &story);
                 }
             }
         }
@@ -152,24 +183,29 @@ fn crash_everywhere(seeds: std::ops::Range<u64>, images: usize) -> usize {
     image_count
 }
 
-/// Continues after a recovery, and crashes the disk again after every operation of the recovery and of one more write.
+/// Continues after a recovery, and crashes the disk again after every operation of the recovery, of one more write, and at times
+/// of a base and its cut.
 fn crash_again(
     run: &Run,
     mut log: Log,
     (disk, opened_at): (&MemoryDisk, usize),
-    kept: usize,
+    (kept, crashed_at): (usize, usize),
     rng: &mut ChaCha8Rng,
     story: &str,
 ) -> usize {
-    let mut onward = Run { states: run.states[..=kept].to_vec(), acknowledged: vec![(opened_at, kept)] };
+    let bases = run.bases.iter().map(|&from| if from <= crashed_at { 0 } else { usize::MAX }).collect();
+    let mut onward = Run { states: run.states[..=kept].to_vec(), acknowledged: vec![(opened_at, kept)], bases };
     onward.write(&mut log, disk, rng).expect("no fault was injected");
+    if rng.random_ratio(1, 4) {
+        onward.compact_ahead(&mut log).and_then(|()| onward.cut(&mut log, disk)).expect("no fault was injected");
+    }
     drop(log);
     let mut image_count = 0;
     for at in opened_at..=disk.operation_count() {
         let story = format!("{story}, again after operation {at}");
         let crashed = disk.crash(at, rng);
         let (_, recovered, state) = open(&crashed).unwrap_or_else(|error| panic!("{story}: {error}"));
-        onward.judge(&recovered, &state, onward.acknowledged_at(at), &story);
+        onward.judge(&recovered, &onward.without_mark(state, at, &story), onward.acknowledged_at(at), &story);
         image_count += 1;
     }
     image_count
@@ -209,7 +245,7 @@ fn a_failed_write_or_sync_loses_no_acknowledged_record() {
             let story = format!("seed {seed}, {fault:?}, image {image}");
             let crashed = disk.crash(disk.operation_count(), &mut rng);
             let (_, recovered, state) = open(&crashed).unwrap_or_else(|error| panic!("{story}: {error}"));
-            run.judge(&recovered, &state, acknowledged, &story);
+            run.judge(&recovered, &run.without_mark(state, disk.operation_count(), &story), acknowledged, &story);
         }
     }
     assert!(failure_count > 300, "only {failure_count} runs met their fault");
@@ -304,6 +340,27 @@ fn a_log_with_a_damaged_base_does_not_return_an_older_state() {
         }
     }
     assert!(judged_count > 100, "{judged_count}");
+}
+
+#[test]
+fn a_lost_sector_around_a_base_ahead_is_taken_neither_for_a_cut_nor_for_a_crash() {
+    let mut rng = ChaCha8Rng::seed_from_u64(3);
+    let disk = MemoryDisk::recording();
+    let (mut log, _, _) = open(&disk).expect("an empty disk takes a log");
+    let mut run = Run::of_a_new_log();
+    run.write_these(&mut log, &disk, [(1, payload(0, &mut rng).slice(..4))]).expect("no fault was injected");
+    run.compact_ahead(&mut log).expect("no fault was injected");
+    run.write_these(&mut log, &disk, [(2, Bytes::from("acknowledged"))]).expect("no fault was injected");
+    drop(log);
+    // Both segments begin with their head and have two more sectors: a base or its end, and its end or a record.
+    for name in ["0000000000000001.wal", "0000000000000002.wal"] {
+        for sector in 0..3 {
+            let (damaged, mut bytes) = (disk.copy(), disk.content(name).expect("it is not cut"));
+            bytes[512 * sector..][..512].fill(0);
+            damaged.set_content(name, bytes);
+            assert!(matches!(open(&damaged), Err(OpenError::Damaged(_))), "sector {sector} of {name}");
+        }
+    }
 }
 
 #[test]

@@ -12,7 +12,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 /// The formats of a later release, which writes the number of the stream before each record.
-const LATER: &[Format] = &[FORMATS[FORMATS.len() - 1], Format { version: LATER_VERSION, upgrade: later }];
+const LATER: &[Format] = &[FORMATS[0], FORMATS[1], Format { version: LATER_VERSION, upgrade: later }];
 const LATER_VERSION: u32 = FORMATS[FORMATS.len() - 1].version + 1;
 
 fn later(stream: u64, record: Bytes) -> Bytes {
@@ -119,6 +119,18 @@ fn a_log_of_a_later_release_is_refused_and_not_changed() {
     drop(open(&disk, LATER).expect("an empty disk takes a log"));
     let before = disk.operation_count();
     let error = open(&disk, FORMATS).err().expect("it is of a later release").to_string();
-    assert!(error.contains("format 4, but this release reads 3: run the release that wrote it"), "{error}");
+    assert!(error.contains("format 5, but this release reads 3 to 4: run the release that wrote it"), "{error}");
     assert_eq!(disk.operation_count(), before, "the log must not change");
+}
+
+/// It would take the base for the whole log, and remove the segments before it.
+#[test]
+fn the_previous_release_refuses_a_log_only_from_its_first_base_ahead_on() {
+    let (disk, mut states) = (MemoryDisk::recording(), vec![State::new()]);
+    let (mut log, _, _) = open(&disk, FORMATS).expect("an empty disk takes a log");
+    write(&mut log, &mut states, &mut ChaCha8Rng::seed_from_u64(1), |_, record| record);
+    compact(&mut log, &states);
+    assert_eq!(open(&disk.copy(), &FORMATS[..1]).ok().map(|(_, _, state)| state), states.pop());
+    log.compact_ahead([]).expect("no fault was injected");
+    assert!(matches!(open(&disk.copy(), &FORMATS[..1]), Err(OpenError::Format { found: 4, .. })));
 }

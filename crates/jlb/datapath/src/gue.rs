@@ -18,7 +18,7 @@ use std::net::Ipv4Addr;
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, checksum};
 use quorate_fleet_catalog::stored::{Secret, StoredFleet};
-use quorate_model::Wire;
+use quorate_model::{Wire, Writer};
 use quorate_protocols::jlb::{Load, Packet, PeerMessage, ServiceAddress};
 use ring::hmac;
 
@@ -111,7 +111,7 @@ impl Codec {
                     CONTROL_HEADER_BYTES,
                     "the signature covers the message, and no part of the header"
                 );
-                message.inspect(|message| message.encode(out));
+                message.inspect(|message| Writer::onto(out, |out| message.encode(out)));
                 let signature = self.sign(self.me, to, &out[CONTROL_HEADER_BYTES..]);
                 return out.extend_from_slice(&signature.as_ref()[..SIGNATURE_BYTES]);
             }

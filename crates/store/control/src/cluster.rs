@@ -16,7 +16,7 @@ use core::hash::{Hash, Hasher};
 use core::time::Duration;
 
 use bytes::Bytes;
-use quorate_model::{Context, DecodeError, Event, Machine, Process, Reader, Wire, wire_enum};
+use quorate_model::{Context, DecodeError, Event, Machine, Process, Reader, Wire, Writer, wire_enum};
 
 use crate::swami;
 use quorate_protocols::gossip::push_pull;
@@ -147,6 +147,21 @@ macro_rules! kinds {
                 };
                 records
             }
+
+            fn stored(&self) -> u64 {
+                match self {
+                    $(Self::$kind(role) => role.stored(),)*
+                }
+            }
+
+            fn compact_ahead(&self) -> (u64, Vec<Record<M>>) {
+                match self {
+                    $(Self::$kind(role) => {
+                        let (stored, records) = role.compact_ahead();
+                        (stored, records.into_iter().map(Record::$kind).collect())
+                    })*
+                }
+            }
         }
 
         impl<M: Machine<Command: Wire, Snapshot: Wire>> Wire for Record<M> {
@@ -263,7 +278,7 @@ contains!(Message<M: Machine>, Registers(abd::Message<Bytes, Bytes>));
 contains!(Message<M: Machine>, Gossip(push_pull::Message<Bytes, Bytes>));
 
 impl<M: Machine<Command: Wire, Snapshot: Wire>> Wire for Message<M> {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         match self {
             Self::Local(_) => {} // it does not leave the node
             Self::Chain(message) => put(CHAIN, message, out),
@@ -295,7 +310,7 @@ impl<M: Machine<Command: Wire, Snapshot: Wire>> Wire for Message<M> {
     }
 }
 
-fn put(kind: u8, message: &impl Wire, out: &mut Vec<u8>) {
+fn put(kind: u8, message: &impl Wire, out: &mut Writer) {
     out.push(kind);
     message.encode(out);
 }

@@ -3,10 +3,9 @@
 //! No tag is ever given a new meaning: every later build reads what is in a log today.
 
 use alloc::boxed::Box;
-use alloc::vec::Vec;
 
 use bytes::Bytes;
-use quorate_model::{DecodeError, Reader, Wire, wire_enum, wire_struct};
+use quorate_model::{DecodeError, Reader, Wire, Writer, wire_enum, wire_struct};
 
 use super::command::{
     Alarm, AlarmKind, Answer, Command, Compare, Comparison, Delete, Done, Found, KeyValue, LeaseId, Op, OpDone,
@@ -201,7 +200,7 @@ wire_struct!(Answer { revision, outcome });
 
 /// Only answers to commands are kept, so only they have bytes.
 impl<T: Table> Wire for Reply<T> {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         match self {
             Self::Done(answer) => answer.encode(out),
             Self::View(_) => panic!("a view answers a query, and answers to queries are not kept"),
@@ -228,7 +227,7 @@ wire_struct!(Meta { revision, compacted, swept, keys, leases, alarms, bytes, dig
 
 /// The whole store, where it has no storage of its own: the counters, then every entry of the table in order.
 impl<T: Table> Wire for View<T> {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         self.meta.encode(out);
         self.table.count(&[], None).encode(out);
         for (key, value) in self.table.range(&[], None) {
@@ -251,20 +250,16 @@ impl<T: Table> Wire for View<T> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_model::codec::put_varint;
+    use alloc::vec::Vec;
 
     use super::*;
 
     fn nested(depth: usize) -> Vec<u8> {
         let mut out = alloc::vec![3_u8];
         for _ in 0..depth {
-            put_varint(0, &mut out); // no compares
-            put_varint(1, &mut out); // one operation:
-            out.push(4); // a transaction
+            out.extend([0, 1, 4]); // no compares, and one operation: a transaction
         }
-        put_varint(0, &mut out);
-        put_varint(0, &mut out);
-        put_varint(0, &mut out);
+        out.extend([0, 0, 0]);
         out.extend(core::iter::repeat_n(0, depth)); // no failure branches
         out
     }

@@ -335,6 +335,11 @@ impl<T: Table> Machine for Kv<T> {
             Command::Put(put) => self.view.prefetch_for(put),
             Command::Delete(Delete { span: Span::Key(key), .. }) => _ = self.view.prefetch(key),
             Command::Txn(txn) => {
+                for compare in &txn.compare {
+                    if let (Span::Key(key), Operand::Value(_)) = (&compare.span, &compare.operand) {
+                        self.view.prefetch(key);
+                    }
+                }
                 for op in &txn.success {
                     match op {
                         Op::Put(put) => self.view.prefetch_for(put),

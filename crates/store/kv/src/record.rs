@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use quorate_model::codec::put_varint;
-use quorate_model::{DecodeError, Reader, Wire};
+use quorate_model::{DecodeError, Reader, Wire, Writer};
 
 use super::command::{KeyValue, LeaseId, Revision};
 use super::layout::Place;
@@ -104,7 +104,7 @@ impl Record {
         let mut bytes = Vec::with_capacity(self.head_bytes() + value.len());
         let tag = if self.version.is_none() { TOMBSTONE } else { 0 };
         bytes.push(tag | if self.previous.is_some() { HAS_PREVIOUS } else { 0 });
-        self.numbers(|number| put_varint(number, &mut bytes));
+        Writer::onto(&mut bytes, |out| self.numbers(|number| put_varint(number, out)));
         bytes.extend_from_slice(value);
         Bytes::from(bytes)
     }
@@ -197,6 +197,15 @@ impl Reading for Bytes {
 
     fn summary(&self) -> Summary {
         Record::of(self.clone()).summary()
+    }
+}
+
+impl Head {
+    /// The shortest head of `value`. `None` if that is no record.
+    #[must_use]
+    pub fn of_record(value: &Bytes) -> Option<Self> {
+        let numbers_bytes = value.len() - Record::decode(value.clone()).ok()?.value_bytes();
+        Some(Self { len: value.len(), start: value.slice(..numbers_bytes) })
     }
 }
 

@@ -8,13 +8,13 @@ use core::fmt::Debug;
 use bytes::Bytes;
 use quorate_model::Wire;
 
-/// How much of a value a [`Head`] has at least. All numbers of a record fit into that.
+/// All numbers of a record fit into so many bytes.
 pub const HEAD_BYTES: usize = 72;
 
 /// The beginning of a value, and the length of the whole. A table has it at hand, also if it keeps the rest elsewhere.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Head {
-    /// The whole value, or at least [`HEAD_BYTES`] of it.
+    /// The whole value, at least [`HEAD_BYTES`] of it, or all numbers of its record.
     pub start: Bytes,
     /// The length of the value.
     pub len: usize,
@@ -45,7 +45,7 @@ pub trait Table: Clone + Debug + Send + Sync + 'static {
     }
 
     /// Begins to fetch the entry at `key` from the disk, and does not wait for it. `needs_value` says whether its head is not enough.
-    fn prefetch(&self, key: &[u8], needs_value: impl FnOnce(&Head) -> bool + Send + 'static) {
+    fn prefetch(&self, key: &[u8], needs_value: impl Fn(&Head) -> bool + Send + 'static) {
         let _ = (key, needs_value);
     }
 

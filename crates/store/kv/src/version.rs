@@ -39,7 +39,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use quorate_model::{DecodeError, Reader, Wire};
+use quorate_model::{DecodeError, Reader, Wire, Writer};
 
 use crate::{Compare, Comparison, Delete, Op, OpDone, Operand, Put, Range, Span, Table, Txn, TxnDone, View};
 
@@ -70,7 +70,7 @@ impl Version {
 }
 
 impl Wire for Version {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         self.0.encode(out);
     }
 

@@ -158,7 +158,7 @@ impl<T: Table> View<T> {
     }
 
     /// The same, but a long value is fetched only if `needs_value` says so.
-    pub(crate) fn prefetch_as(&self, key: &[u8], needs_value: impl FnOnce(&Head) -> bool + Send + 'static) -> bool {
+    pub(crate) fn prefetch_as(&self, key: &[u8], needs_value: impl Fn(&Head) -> bool + Send + 'static) -> bool {
         let is_cold = self.is_cold();
         if is_cold {
             layout::with_joined(&[layout::CURRENT], key, |at| self.table.prefetch(at, needs_value));

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_kv::{KeyValue, Op, Revision};
-use quorate_model::{DecodeError, Feature, Reader, Wire};
+use quorate_model::{DecodeError, Feature, Reader, Wire, Writer};
 use quorate_states_language::execution::{
     Description, Event, Execution, PartId, Parts, Start, Status, TaskId, Version,
 };
@@ -91,7 +91,7 @@ pub(crate) struct Agenda {
 }
 
 impl Wire for Agenda {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         self.due.encode(out);
         self.activities.encode(out);
         self.has_calls.encode(out);

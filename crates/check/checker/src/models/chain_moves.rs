@@ -67,6 +67,14 @@ impl Process for Part {
         };
         role.into_iter().flatten().chain(with_storage.into_iter().flatten()).chain(decider.into_iter().flatten())
     }
+
+    fn stored(&self) -> u64 {
+        self.member().map_or(0, Node::stored)
+    }
+
+    fn compact_ahead(&self) -> (u64, Vec<Record<Lists>>) {
+        self.member().map_or_else(|| (0, self.compact().collect()), Node::compact_ahead)
+    }
 }
 
 impl Seat for Part {

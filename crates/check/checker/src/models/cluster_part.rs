@@ -83,4 +83,21 @@ impl Process for Part {
         };
         role.into_iter().flatten().chain(with_storage.into_iter().flatten())
     }
+
+    fn stored(&self) -> u64 {
+        match self {
+            Self::Role(role) => role.stored(),
+            Self::WithStorage(with_storage) => with_storage.stored(),
+        }
+    }
+
+    fn compact_ahead(&self) -> (u64, Vec<Record<Lists>>) {
+        match self {
+            Self::Role(role) => role.compact_ahead(),
+            Self::WithStorage(with_storage) => {
+                let (stored, records) = with_storage.compact_ahead();
+                (stored, records.into_iter().map(Record::Chain).collect())
+            }
+        }
+    }
 }

@@ -70,6 +70,14 @@ impl<N: HoldsMachines> Process for WithStorage<N> {
     fn compact(&self) -> impl Iterator<Item = N::Record> {
         self.node.compact()
     }
+
+    fn stored(&self) -> u64 {
+        self.node.stored()
+    }
+
+    fn compact_ahead(&self) -> (u64, Vec<N::Record>) {
+        self.node.compact_ahead()
+    }
 }
 
 impl<N: HoldsMachines> WithStorage<N> {

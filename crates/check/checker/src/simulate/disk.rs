@@ -18,6 +18,17 @@ pub(super) struct Disk {
     /// Written and not synced, with the end of each record.
     written: Vec<u8>,
     ends: Vec<usize>,
+    ahead: Option<Ahead>,
+}
+
+/// A base that waits for the storage of the process.
+#[derive(Clone, Debug)]
+struct Ahead {
+    base: Vec<u8>,
+    /// How many of the synced bytes it replaces.
+    replaced_bytes: usize,
+    /// How far the storage must be durable for that.
+    stored: u64,
 }
 
 /// What a crash left on the disk.
@@ -62,6 +73,7 @@ impl Disk {
         self.synced.extend_from_slice(&self.written[..whole + part]);
         self.written.clear();
         self.ends.clear();
+        self.ahead = None;
         CrashOutcome { kept, torn: part > 0 }
     }
 
@@ -74,11 +86,26 @@ impl Disk {
 
     /// Replaces the whole log by equivalent records.
     pub fn compact<R: Wire>(&mut self, records: impl Iterator<Item = R>) {
-        self.synced.clear();
-        for record in records {
-            put_frame(RECORD, &mut self.synced, |out| record.encode(out));
+        (self.synced, self.ahead) = (framed(records), None);
+    }
+
+    /// Writes a base ahead of the process's storage.
+    pub fn compact_ahead<R: Wire>(&mut self, (stored, records): (u64, Vec<R>)) {
+        self.ahead = Some(Ahead { base: framed(records.into_iter()), replaced_bytes: self.synced.len(), stored });
+    }
+
+    /// Lets that base replace the records before it, if the storage is far enough.
+    pub fn on_stored(&mut self, stored: u64) {
+        if let Some(Ahead { base, replaced_bytes, .. }) = self.ahead.take_if(|ahead| ahead.stored <= stored) {
+            self.synced.splice(..replaced_bytes, base);
         }
     }
+}
+
+fn framed<R: Wire>(records: impl Iterator<Item = R>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    records.for_each(|record| put_frame(RECORD, &mut bytes, |out| record.encode(out)));
+    bytes
 }
 
 /// The records of a log, and how many of its bytes are whole frames.

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_model::{AlarmChange, Context, DecodeError, Event, Instant, Outbox, Pid, Wire};
+use quorate_model::{AlarmChange, Context, DecodeError, Event, Instant, Outbox, Pid, Wire, Writer};
 
 use super::disk::Disk;
 use super::{Draw, Simulated};
@@ -18,7 +18,7 @@ pub(super) trait AnyHosted {
     fn timer(&self, number: usize) -> &dyn Shown;
     /// Whether the process has storage outside its log.
     fn has_storage(&self) -> bool;
-    fn encode(&self, message: &AnyMessage, out: &mut Vec<u8>);
+    fn encode(&self, message: &AnyMessage, out: &mut Writer);
     fn decode(&self, payload: Bytes) -> Result<AnyMessage, DecodeError>;
 
     /// Takes a step, and writes its records to `disk`.
@@ -29,7 +29,7 @@ pub(super) trait AnyHosted {
     fn release(&mut self) -> Option<(Pid, AnyMessage)>;
     /// These records, the oldest that were not durable, are durable now.
     fn synced(&mut self, records: Vec<Bytes>) -> Result<(), DecodeError>;
-    /// Replaces the log on `disk` with the compacted records of the live process.
+    /// Replaces the log on `disk` with the compacted records of the live process, and writes a base ahead of its storage.
     fn compact(&self, disk: &mut Disk);
     /// Whether the compacted records restore the durable state, if the cast claims that.
     fn is_faithful(&self) -> bool;
@@ -95,7 +95,7 @@ impl<P: Simulated> AnyHosted for Hosted<'_, P> {
         self.cast.reopen.is_some()
     }
 
-    fn encode(&self, message: &AnyMessage, out: &mut Vec<u8>) {
+    fn encode(&self, message: &AnyMessage, out: &mut Writer) {
         message.get::<P::Message>().encode(out);
     }
 
@@ -113,6 +113,9 @@ impl<P: Simulated> AnyHosted for Hosted<'_, P> {
         live.on(event, &mut Context::new(self.cast.outline.pids[self.index], now, &mut self.outbox, draw));
         while let Some(record) = self.outbox.take_record() {
             disk.write(record);
+        }
+        if disk.unsynced_count() == 0 {
+            disk.on_stored(live.stored()); // the real log, too, first syncs what was appended
         }
     }
 
@@ -133,7 +136,11 @@ impl<P: Simulated> AnyHosted for Hosted<'_, P> {
     }
 
     fn compact(&self, disk: &mut Disk) {
-        disk.compact(self.live.as_ref().expect("only a process that is up compacts its log").compact());
+        let live = self.live.as_ref().expect("only a process that is up compacts its log");
+        disk.compact(live.compact());
+        if self.has_storage() {
+            disk.compact_ahead(live.compact_ahead());
+        }
     }
 
     fn is_faithful(&self) -> bool {

@@ -10,7 +10,7 @@
 //!
 //! Mutants: a reader that does not write back; a storage that forgets (no log). The algorithm is by Attiya, Bar-Noy and Dolev.
 
-use quorate_model::{Context, DecodeError, Event, Pid, Process, Reader, Wire};
+use quorate_model::{Context, DecodeError, Event, Pid, Process, Reader, Wire, Writer};
 
 /// The counter, then a tie-breaker that is unique to the write: the writer's round and its id.
 pub type Version = (u64, u64);
@@ -245,7 +245,7 @@ impl Client {
 }
 
 impl Wire for Message {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         match self {
             Self::Read => out.push(1),
             Self::Write(value) => {
@@ -298,7 +298,7 @@ impl Wire for Message {
 }
 
 impl Wire for Took {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         (self.version, self.value).encode(out);
     }
 

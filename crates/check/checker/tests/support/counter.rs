@@ -1,6 +1,6 @@
 //! A counter with one record. It returns a number only after that number is on disk, so it never returns a number twice.
 
-use quorate_model::{Context, DecodeError, Event, Pid, Process, Reader, Wire};
+use quorate_model::{Context, DecodeError, Event, Pid, Process, Reader, Wire, Writer};
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Message {
@@ -42,7 +42,7 @@ impl Process for Counter {
 }
 
 impl Wire for Message {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         match self {
             Self::Next => 0_u64.encode(out),
             Self::Number(number) => number.encode(out),

@@ -26,7 +26,7 @@ macro_rules! wire_struct {
         }
     };
     ($($field:tt $(: $decode:path)?),+ $(,)?) => {
-        fn encode(&self, out: &mut $crate::codec::Vec<u8>) {
+        fn encode(&self, out: &mut $crate::Writer) {
             $($crate::Wire::encode(&self.$field, out);)+
         }
 
@@ -82,7 +82,7 @@ macro_rules! wire_enum {
             $(( $($item:ident $(: $decode_item:path)?),+ ))?
         ,)+
     ) => {
-        fn encode(&self, out: &mut $crate::codec::Vec<u8>) {
+        fn encode(&self, out: &mut $crate::Writer) {
             match self {
                 $(Self::$variant $({ $($field),+ })? $(( $($item),+ ))? => {
                     out.push($tag);

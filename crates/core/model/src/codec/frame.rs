@@ -4,7 +4,9 @@
 
 use alloc::vec::Vec;
 
-use super::DecodeError;
+use crc_fast::{CrcAlgorithm, Digest};
+
+use super::{DecodeError, Writer, Written};
 
 /// The version of the wire format that this build speaks.
 pub const WIRE_VERSION: u8 = 1;
@@ -53,36 +55,52 @@ impl Header {
     /// # Errors
     /// When it is not what was written.
     pub fn check(&self, payload: &[u8]) -> Result<(), DecodeError> {
-        if payload.len() != self.payload_bytes || frame_checksum(self.kind, payload) != self.checksum {
+        if payload.len() != self.payload_bytes
+            || frame_checksum(self.kind, payload.len(), checksum(payload)) != self.checksum
+        {
             return Err(DecodeError::Checksum);
         }
         Ok(())
     }
 }
 
-/// Appends a frame around the payload that `write` appends.
-///
-/// # Panics
-/// If the payload is larger than [`FRAME_BYTES_MAX`]; callers bound what they write.
-pub fn put_frame(kind: u8, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
-    let start = out.len();
-    out.extend_from_slice(&[MAGIC[0], MAGIC[1], WIRE_VERSION, kind, 0, 0, 0, 0, 0, 0, 0, 0]);
-    write(out);
-    let payload_bytes = out.len() - start - HEADER_BYTES;
-    assert!(payload_bytes <= FRAME_BYTES_MAX, "a frame's payload is bounded by its writer");
-    let checksum = frame_checksum(kind, &out[start + HEADER_BYTES..]);
-    out[start + 4..start + 8].copy_from_slice(&(payload_bytes as u32).to_le_bytes());
-    out[start + 8..start + 12].copy_from_slice(&checksum.to_le_bytes());
+impl Writer {
+    /// Appends a frame around the payload that `write` appends.
+    ///
+    /// # Panics
+    /// If the payload is larger than [`FRAME_BYTES_MAX`]; callers bound what they write.
+    pub fn frame(&mut self, kind: u8, write: impl FnOnce(&mut Self)) {
+        self.extend_from_slice(&[MAGIC[0], MAGIC[1], WIRE_VERSION, kind]);
+        let numbers = self.written();
+        self.extend_from_slice(&[0; 8]);
+        let payload = self.written();
+        write(self);
+        self.end_frame(kind, numbers, payload);
+    }
+
+    fn end_frame(&mut self, kind: u8, numbers: Written, payload: Written) {
+        let payload_bytes = self.len() - payload.bytes();
+        assert!(payload_bytes <= FRAME_BYTES_MAX, "a frame's payload is bounded by its writer");
+        let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
+        self.parts_after(payload).for_each(|part| digest.update(part));
+        let checksum = frame_checksum(kind, payload_bytes, digest.finalize() as u32);
+        self.overwrite(numbers, [payload_bytes as u32, checksum].map(u32::to_le_bytes).as_flattened());
+    }
 }
 
-fn frame_checksum(kind: u8, payload: &[u8]) -> u32 {
-    let length = (payload.len() as u32).to_le_bytes();
+/// [`Writer::frame`] for a vector.
+pub fn put_frame(kind: u8, out: &mut Vec<u8>, write: impl FnOnce(&mut Writer)) {
+    Writer::onto(out, |out| out.frame(kind, write));
+}
+
+fn frame_checksum(kind: u8, payload_bytes: usize, payload_checksum: u32) -> u32 {
+    let length = (payload_bytes as u32).to_le_bytes();
     let head = [WIRE_VERSION, kind, length[0], length[1], length[2], length[3]];
-    checksum(payload) ^ checksum(&head).rotate_left(7)
+    payload_checksum ^ checksum(&head).rotate_left(7)
 }
 
 /// CRC-32C of `bytes`.
 #[must_use]
 pub fn checksum(bytes: &[u8]) -> u32 {
-    crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes) as u32
+    crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, bytes) as u32
 }

@@ -3,6 +3,7 @@
 //! | part | what it has |
 //! |------|-------------|
 //! | [`Wire`] | a value that has bytes |
+//! | `writer` | where values are encoded to, without a copy of long byte strings |
 //! | `values` | the bytes of numbers, texts, lists and maps |
 //! | `derive` | [`wire_struct!`](crate::wire_struct) and [`wire_enum!`](crate::wire_enum), which write `Wire` for structs and enums |
 //! | `frame` | frames: a length and a checksum around a payload |
@@ -14,14 +15,15 @@ mod frame;
 #[cfg(test)]
 mod tests;
 mod values;
+mod writer;
 
-#[doc(hidden)] // The macros name it, so that they work in crates with and without `std`.
-pub use alloc::vec::Vec;
+use alloc::vec::Vec;
 use core::fmt;
 
 use bytes::{Buf, Bytes};
 pub use frame::{FRAME_BYTES_MAX, HEADER_BYTES, Header, WIRE_VERSION, checksum, put_frame};
 pub use values::{COUNT_MAX, decode_count, put_varint};
+pub use writer::{Writer, Written};
 
 /// Why bytes were refused. They changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -71,7 +73,7 @@ pub enum DecodeError {
 /// A value that has one encoding. Decoding what was encoded gives the same value back.
 pub trait Wire: Sized {
     /// Appends the encoding to `out`.
-    fn encode(&self, out: &mut Vec<u8>);
+    fn encode(&self, out: &mut Writer);
 
     /// Takes one value from the front of `input`.
     ///
@@ -88,7 +90,7 @@ pub trait Wire: Sized {
     /// The encoding as bytes of its own.
     fn to_bytes(&self) -> Bytes {
         let mut out = Vec::new();
-        self.encode(&mut out);
+        Writer::onto(&mut out, |out| self.encode(out));
         Bytes::from(out)
     }
 

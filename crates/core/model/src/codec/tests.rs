@@ -26,7 +26,7 @@ fn what_was_encoded_is_decoded() {
 #[test]
 fn a_lying_count_is_refused_before_it_is_allocated() {
     let mut bytes = Vec::new();
-    put_varint(u64::MAX, &mut bytes);
+    Writer::onto(&mut bytes, |out| put_varint(u64::MAX, out));
     assert!(matches!(Vec::<u64>::from_bytes(Bytes::from(bytes)), Err(DecodeError::TooLong { .. })));
 }
 
@@ -103,7 +103,7 @@ fn a_macro_refuses_a_foreign_tag_by_name_and_asks_the_functions_that_fields_name
     let decode = |bytes: &'static [u8]| Message::from_bytes(Bytes::from_static(bytes));
     assert_eq!(decode(&[2]), Err(DecodeError::Unknown { what: "message", value: 2 }));
     let mut beyond = vec![1];
-    put_varint(COUNT_MAX + 1, &mut beyond);
+    Writer::onto(&mut beyond, |out| put_varint(COUNT_MAX + 1, out));
     let refused = DecodeError::Unknown { what: "count", value: COUNT_MAX + 1 };
     assert_eq!(Message::from_bytes(Bytes::from(beyond)), Err(refused));
 }

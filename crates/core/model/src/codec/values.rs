@@ -25,11 +25,11 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::{DecodeError, FRAME_BYTES_MAX, Reader, Wire};
+use super::{DecodeError, FRAME_BYTES_MAX, Reader, Wire, Writer};
 use crate::Instant;
 
 /// Appends `value` as LEB128.
-pub fn put_varint(mut value: u64, out: &mut Vec<u8>) {
+pub fn put_varint(mut value: u64, out: &mut Writer) {
     while value >= 0x80 {
         out.push((value as u8 & 0x7f) | 0x80);
         value >>= 7;
@@ -50,7 +50,7 @@ pub fn decode_count(input: &mut Reader) -> Result<u64, DecodeError> {
 }
 
 impl Wire for u64 {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         put_varint(*self, out);
     }
 
@@ -60,7 +60,7 @@ impl Wire for u64 {
 }
 
 impl Wire for u32 {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         put_varint(u64::from(*self), out);
     }
 
@@ -70,7 +70,7 @@ impl Wire for u32 {
 }
 
 impl Wire for NonZeroU32 {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         self.get().encode(out);
     }
 
@@ -80,7 +80,7 @@ impl Wire for NonZeroU32 {
 }
 
 impl Wire for i64 {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         put_varint(((*self << 1) ^ (*self >> 63)) as u64, out);
     }
 
@@ -91,7 +91,7 @@ impl Wire for i64 {
 }
 
 impl Wire for bool {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         out.push(u8::from(*self));
     }
 
@@ -105,7 +105,7 @@ impl Wire for bool {
 }
 
 impl Wire for () {
-    fn encode(&self, _: &mut Vec<u8>) {}
+    fn encode(&self, _: &mut Writer) {}
 
     fn decode(_: &mut Reader) -> Result<Self, DecodeError> {
         Ok(())
@@ -116,7 +116,7 @@ crate::wire_struct!(Instant { 0 });
 
 /// A duration of more than 584 years becomes one of 584 years.
 impl Wire for Duration {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         u64::try_from(self.as_nanos()).unwrap_or(u64::MAX).encode(out);
     }
 
@@ -127,18 +127,18 @@ impl Wire for Duration {
 
 /// The flow label and the scope of an IPv6 address are left out.
 impl Wire for SocketAddr {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         match self.ip() {
             IpAddr::V4(ip) => {
                 out.push(4);
-                out.extend(ip.octets());
+                out.extend_from_slice(&ip.octets());
             }
             IpAddr::V6(ip) => {
                 out.push(6);
-                out.extend(ip.octets());
+                out.extend_from_slice(&ip.octets());
             }
         }
-        out.extend(self.port().to_le_bytes());
+        out.extend_from_slice(&self.port().to_le_bytes());
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
@@ -152,9 +152,9 @@ impl Wire for SocketAddr {
 }
 
 impl Wire for Bytes {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         put_varint(self.len() as u64, out);
-        out.extend_from_slice(self);
+        out.share(self);
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
@@ -165,7 +165,7 @@ impl Wire for Bytes {
 }
 
 impl Wire for String {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         put_varint(self.len() as u64, out);
         out.extend_from_slice(self.as_bytes());
     }
@@ -177,7 +177,7 @@ impl Wire for String {
 }
 
 impl<T: Wire> Wire for Option<T> {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         match self {
             None => out.push(0),
             Some(value) => {
@@ -198,7 +198,7 @@ crate::wire_enum! { Result<T, E>, "outcome",
 }
 
 impl<T: Wire> Wire for Box<T> {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         (**self).encode(out);
     }
 
@@ -208,7 +208,7 @@ impl<T: Wire> Wire for Box<T> {
 }
 
 impl<T: Wire> Wire for Arc<T> {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         (**self).encode(out);
     }
 
@@ -218,7 +218,7 @@ impl<T: Wire> Wire for Arc<T> {
 }
 
 impl<A: Wire, B: Wire> Wire for (A, B) {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         self.0.encode(out);
         self.1.encode(out);
     }
@@ -228,7 +228,7 @@ impl<A: Wire, B: Wire> Wire for (A, B) {
     }
 }
 
-fn encode_items<'a, T: Wire + 'a>(items: impl ExactSizeIterator<Item = &'a T>, out: &mut Vec<u8>) {
+fn encode_items<'a, T: Wire + 'a>(items: impl ExactSizeIterator<Item = &'a T>, out: &mut Writer) {
     put_varint(items.len() as u64, out);
     items.for_each(|item| item.encode(out));
 }
@@ -243,7 +243,7 @@ fn decode_item_count(input: &mut Reader) -> Result<usize, DecodeError> {
 }
 
 impl<T: Wire> Wire for Vec<T> {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         encode_items(self.iter(), out);
     }
 
@@ -262,7 +262,7 @@ impl<T: Wire> Wire for Vec<T> {
 macro_rules! like_a_list {
     ($($bound:ident)?, $collection:ty) => {
         impl<T: Wire $(+ $bound)?> Wire for $collection {
-            fn encode(&self, out: &mut Vec<u8>) {
+            fn encode(&self, out: &mut Writer) {
                 encode_items(self.iter(), out);
             }
 
@@ -278,7 +278,7 @@ like_a_list!(, VecDeque<T>);
 like_a_list!(Ord, BTreeSet<T>);
 
 impl<K: Wire + Ord, V: Wire> Wire for BTreeMap<K, V> {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         put_varint(self.len() as u64, out);
         for (key, value) in self {
             key.encode(out);

@@ -15,11 +15,10 @@
 //! Source: Lamping and Veach, "A Fast, Minimal Memory, Consistent Hash Algorithm", 2014. The paper divides in floating point; this code
 //! divides integers, which every machine rounds alike.
 
-use alloc::vec::Vec;
 use core::num::NonZeroU32;
 
 use super::hash;
-use crate::{DecodeError, Reader, Wire, wire_struct};
+use crate::{DecodeError, Reader, Wire, Writer, wire_struct};
 
 /// One of the shards that keys are spread over.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -78,7 +77,7 @@ fn jump(hash: u64, shard_count: NonZeroU32) -> u32 {
 }
 
 impl Wire for Shard {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         self.index.encode(out);
         self.count.encode(out);
     }
@@ -93,6 +92,7 @@ impl Wire for Shard {
 mod tests {
     use alloc::format;
     use alloc::vec;
+    use alloc::vec::Vec;
 
     use super::*;
 

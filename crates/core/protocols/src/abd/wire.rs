@@ -2,9 +2,8 @@
 //! else. Messages that never leave a node have no bytes.
 
 use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
 
-use quorate_model::{DecodeError, Reader, Wire, decode_count, wire_enum, wire_struct};
+use quorate_model::{DecodeError, Reader, Wire, Writer, decode_count, wire_enum, wire_struct};
 
 use super::Quorums;
 use super::configuration::{Configuration, Disk};
@@ -18,7 +17,7 @@ wire_struct!(Page<K, V> { registers, next });
 wire_struct!(Disk { name, since });
 
 impl Wire for Configuration {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         self.number.encode(out);
         self.storages.encode(out);
         self.quorums.encode(out);
@@ -33,7 +32,7 @@ impl Wire for Configuration {
 }
 
 impl Wire for Quorums {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         (self.read() as u64).encode(out);
         (self.write() as u64).encode(out);
     }

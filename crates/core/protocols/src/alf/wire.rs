@@ -1,13 +1,11 @@
 //! Messages as bytes, for the simulated network. The client library sends HTTP requests instead.
 
-use alloc::vec::Vec;
-
-use quorate_model::{DecodeError, Instant, Reader, Wire};
+use quorate_model::{DecodeError, Instant, Reader, Wire, Writer};
 
 use super::{Loss, Message};
 
 impl Wire for Message {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         let (tag, fields): (u8, &[u64]) = match self {
             Self::Lock => (0, &[]),
             Self::Unlock => (1, &[]),

@@ -15,7 +15,7 @@
 use alloc::vec::Vec;
 use core::fmt;
 
-use quorate_model::{DecodeError, NodeId, Reader, Wire};
+use quorate_model::{DecodeError, NodeId, Reader, Wire, Writer};
 
 use crate::operation::check_members;
 
@@ -241,7 +241,7 @@ impl Configuration {
 const HELD: u64 = u64::MAX;
 
 impl Wire for Configuration {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         if self.is_held {
             HELD.encode(out);
         }

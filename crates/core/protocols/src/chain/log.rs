@@ -1,9 +1,10 @@
 //! The log of a member, in memory: the entries after a base.
 
 use alloc::collections::VecDeque;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::fmt;
 use core::hash::{Hash, Hasher};
+use core::ops::Deref;
 
 use super::message::{Batch, Entry};
 
@@ -12,17 +13,34 @@ use super::message::{Batch, Entry};
 pub(super) struct Log<C> {
     /// The index before the first entry held.
     base: u64,
-    /// Pointers, because the queue holds all entries between two checkpoints, and all clients wait while it grows and moves its elements.
     /// Each comes with a running total of the weights up to and including it.
-    entries: VecDeque<(u64, Arc<Entry<C>>)>,
+    entries: VecDeque<(u64, Shared<C>)>,
     /// That total at `base`.
     base_total: u64,
+}
+
+/// An entry, in the batch in which it came. So nothing is allocated or copied for it, and the queue moves little when it grows.
+#[derive(Clone)]
+pub(super) struct Shared<C>(Batch<C>, usize);
+
+impl<C: fmt::Debug> fmt::Debug for Shared<C> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        (**self).fmt(formatter)
+    }
+}
+
+impl<C> Deref for Shared<C> {
+    type Target = Entry<C>;
+
+    fn deref(&self) -> &Entry<C> {
+        &self.0[self.1]
+    }
 }
 
 // The totals count from wherever the log once began, so only their differences mean anything.
 impl<C: PartialEq> PartialEq for Log<C> {
     fn eq(&self, other: &Self) -> bool {
-        self.base == other.base && self.entries.iter().map(|it| &it.1).eq(other.entries.iter().map(|it| &it.1))
+        self.base == other.base && self.entries.iter().map(|it| &*it.1).eq(other.entries.iter().map(|it| &*it.1))
     }
 }
 
@@ -38,7 +56,7 @@ impl<C: Hash> Hash for Log<C> {
 }
 
 impl<C: Clone> Log<C> {
-    /// The memory that an entry takes beside the weight of its command: itself, its two counters, and its place in the queue.
+    /// The memory that an entry takes beside the weight of its command: itself, and its place in the queue.
     const ENTRY_BYTES: usize = size_of::<Entry<C>>() + 32;
 
     /// An empty log after `base`.
@@ -57,14 +75,14 @@ impl<C: Clone> Log<C> {
     }
 
     /// The entry at `index`, if it is held.
-    pub fn get(&self, index: u64) -> Option<&Entry<C>> {
+    pub fn get(&self, index: u64) -> Option<&Shared<C>> {
         let at = index.checked_sub(self.base + 1)?;
-        self.entries.get(usize::try_from(at).ok()?).map(|(_, entry)| entry.as_ref())
+        self.entries.get(usize::try_from(at).ok()?).map(|(_, entry)| entry)
     }
 
     /// The entries after `index`, as far as they are held.
     pub fn after(&self, index: u64) -> impl Iterator<Item = &Entry<C>> {
-        self.entries.range(self.len_up_to(index)..).map(|(_, entry)| entry.as_ref())
+        self.entries.range(self.len_up_to(index)..).map(|(_, entry)| &**entry)
     }
 
     /// How many of the held entries are at or before `index`.
@@ -118,14 +136,14 @@ impl<C: Clone> Log<C> {
     ///
     /// # Panics
     /// If they would leave a gap.
-    pub fn extend(&mut self, first: u64, entries: &[Entry<C>], weight: impl Fn(&C) -> usize) {
+    pub fn extend(&mut self, first: u64, entries: &Batch<C>, weight: impl Fn(&C) -> usize) {
         let next = self.last() + 1;
         assert!(first <= next, "a log has no gaps: entry {first} after {}", next - 1);
         let known = usize::try_from(next - first).unwrap_or(usize::MAX).min(entries.len());
         let mut total = self.total_at(self.last());
-        for entry in &entries[known..] {
+        for (at, entry) in entries.iter().enumerate().skip(known) {
             total += weight(&entry.command) as u64;
-            self.entries.push_back((total, Arc::new(entry.clone())));
+            self.entries.push_back((total, Shared(entries.clone(), at)));
         }
     }
 

@@ -336,6 +336,37 @@ impl<M: Machine> Node<M> {
         }
     }
 
+    /// The shortest log for a machine whose own storage is durable up to `stored`.
+    fn records_beside(&self, stored: Option<u64>) -> impl Iterator<Item = Record<M>> {
+        let (index, state) = match stored {
+            Some(index) => (index, None),
+            None => (self.applied, Some((self.sessions.clone(), self.machine.snapshot()))),
+        };
+        // A join that follows a mark is unconfirmed. One that follows none takes its machine from the base.
+        let mark = self.marks.newest.map(|newest| Record::Committed(self.next_mark().unwrap_or(newest)));
+        let is_confirmed = self.configuration.joiner() == Some(self.me) && !self.marks.is_unconfirmed;
+        let (before, after) = if is_confirmed { (None, mark) } else { (mark, None) };
+        let base = [
+            Some(Record::Epoch(self.epoch)),
+            before,
+            Some(Record::Configured(self.configuration.clone())),
+            Some(Record::CaughtUp(self.caught_up)),
+            Some(Record::Base { index, state }),
+            after,
+        ];
+        let mut from = self.rewritten_after(index);
+        let batches = core::iter::from_fn(move || {
+            let entries = self.log.batch_after(from, self.options.batch_weight_max.min(PART_WEIGHT_MAX), M::weight);
+            if entries.is_empty() {
+                return None;
+            }
+            let first = from + 1;
+            from += entries.len() as u64;
+            Some(Record::Entries { first, entries })
+        });
+        base.into_iter().flatten().chain(batches)
+    }
+
     fn answers_us(&self, stamp: Stamp) -> bool {
         stamp.peer_epoch == self.epoch || self.breaks(Mutant::TakesLateAnswers)
     }
@@ -379,10 +410,10 @@ impl<M: Machine> Process for Node<M> {
             Record::CaughtUp(prefix_len) => self.caught_up = self.caught_up.max(prefix_len),
             Record::Entries { first, entries } => {
                 let entries =
-                    if self.breaks(Mutant::ReplaysOneOfBatch) && !self.joined { &entries[..1] } else { &entries[..] };
+                    if self.breaks(Mutant::ReplaysOneOfBatch) && !self.joined { entries[..1].into() } else { entries };
                 let known = self.log.last();
-                self.collect_earlier(first, entries);
-                self.log.extend(first, entries, M::weight);
+                self.collect_earlier(first, &entries);
+                self.log.extend(first, &entries, M::weight);
                 self.unapplied.extend(self.log.after(known.max(self.applied)).map(|entry| entry.operation));
             }
             Record::Base { index, state } => {
@@ -408,32 +439,15 @@ impl<M: Machine> Process for Node<M> {
     }
 
     fn compact(&self) -> impl Iterator<Item = Record<M>> {
-        let (index, state) = match self.machine.stored() {
-            Some(index) => (index, None),
-            None => (self.applied, Some((self.sessions.clone(), self.machine.snapshot()))),
-        };
-        // A join that follows a mark is unconfirmed. One that follows none takes its machine from the base.
-        let mark = self.marks.newest.map(|newest| Record::Committed(self.next_mark().unwrap_or(newest)));
-        let is_confirmed = self.configuration.joiner() == Some(self.me) && !self.marks.is_unconfirmed;
-        let (before, after) = if is_confirmed { (None, mark) } else { (mark, None) };
-        let base = [
-            Some(Record::Epoch(self.epoch)),
-            before,
-            Some(Record::Configured(self.configuration.clone())),
-            Some(Record::CaughtUp(self.caught_up)),
-            Some(Record::Base { index, state }),
-            after,
-        ];
-        let mut from = self.rewritten_after(index);
-        let batches = core::iter::from_fn(move || {
-            let entries = self.log.batch_after(from, self.options.batch_weight_max.min(PART_WEIGHT_MAX), M::weight);
-            if entries.is_empty() {
-                return None;
-            }
-            let first = from + 1;
-            from += entries.len() as u64;
-            Some(Record::Entries { first, entries })
-        });
-        base.into_iter().flatten().chain(batches)
+        self.records_beside(self.machine.stored())
+    }
+
+    fn stored(&self) -> u64 {
+        self.machine.stored().unwrap_or(0)
+    }
+
+    fn compact_ahead(&self) -> (u64, Vec<Record<M>>) {
+        let stored = self.machine.stored().map(|stored| stored.max(self.applied));
+        (stored.unwrap_or(0), self.records_beside(stored).collect())
     }
 }

@@ -1,11 +1,10 @@
 //! Profiles: what a member says about itself, such as its addresses, its roles and its load.
 
 use alloc::string::String;
-use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use bytes::Bytes;
-use quorate_model::{DecodeError, Reader, Wire, wire_struct};
+use quorate_model::{DecodeError, Reader, Wire, Writer, wire_struct};
 
 /// The longest name of a zone, in bytes.
 pub const ZONE_BYTES_MAX: usize = 32;
@@ -138,7 +137,7 @@ wire_struct!(Roles { 0 });
 wire_struct!(Addresses { client, peer, gossip });
 
 impl Wire for Profile {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         self.addresses.encode(out);
         self.roles.encode(out);
         u32::from(self.load_per_mille).encode(out);

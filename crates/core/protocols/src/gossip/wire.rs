@@ -3,7 +3,7 @@
 
 use alloc::vec::Vec;
 
-use quorate_model::{DecodeError, NodeId, Reader, Wire, wire_enum};
+use quorate_model::{DecodeError, NodeId, Reader, Wire, Writer, wire_enum};
 
 use super::message::{Part, PeerMessage, Record};
 
@@ -11,7 +11,7 @@ use super::message::{Part, PeerMessage, Record};
 pub(super) const PARTS_LEN_MAX: usize = 32;
 
 impl Wire for Part {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         self.first.encode(out);
         self.last.encode(out);
         self.len.encode(out);

@@ -5,7 +5,7 @@ use core::fmt;
 use core::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
-use quorate_model::{NodeId, Wire};
+use quorate_model::{NodeId, Wire, Writer};
 
 /// The protocol of layer 4.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -85,7 +85,7 @@ impl Flow {
     #[must_use]
     pub fn digest(&self) -> u64 {
         let mut bytes = Vec::with_capacity(48);
-        self.encode(&mut bytes);
+        Writer::onto(&mut bytes, |out| self.encode(out));
         xxhash_rust::xxh3::xxh3_64(&bytes)
     }
 }

@@ -1,9 +1,8 @@
 //! The messages of JLB as bytes.
 
-use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-use quorate_model::{DecodeError, Reader, Wire, wire_enum, wire_struct};
+use quorate_model::{DecodeError, Reader, Wire, Writer, wire_enum, wire_struct};
 
 use super::{
     Affinity, Amendment, Ballot, Fleet, FleetMachine, Flow, Hearing, Load, Memory, News, Packet, PeerMessage,
@@ -11,7 +10,7 @@ use super::{
 };
 
 impl Wire for ServiceAddress {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         SocketAddr::new(self.ip, self.port).encode(out);
         self.transport.encode(out);
     }
@@ -23,7 +22,7 @@ impl Wire for ServiceAddress {
 }
 
 impl Wire for Flow {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         SocketAddr::new(self.client, self.client_port).encode(out);
         self.service.encode(out);
     }
@@ -40,7 +39,7 @@ impl Wire for Flow {
 
 // A stored revision has the bytes of its number, as in releases without a deputy.
 impl Wire for Revision {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         (self.stored | u64::from(self.step) << Self::STORED_BITS).encode(out);
     }
 
@@ -51,7 +50,7 @@ impl Wire for Revision {
 }
 
 impl Wire for Load {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         self.bits().encode(out);
     }
 
@@ -73,7 +72,7 @@ wire_struct!(Seal { epoch, since, until });
 wire_struct!(FleetMachine { epoch, roles, services, is_draining, affinity, greets, is_away });
 
 impl Wire for Fleet {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         self.revision().encode(out);
         self.machines().encode(out);
     }

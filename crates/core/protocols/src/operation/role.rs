@@ -1,6 +1,7 @@
 //! The two processes that a node has in a log, as one type, so that one host can run them.
 
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 
 use quorate_model::{Context, Event, Process};
 
@@ -62,5 +63,13 @@ where
             Self::Client(client) => (None, Some(client.compact().map(N::Record::from))),
         };
         node.into_iter().flatten().chain(client.into_iter().flatten())
+    }
+
+    fn stored(&self) -> u64 {
+        self.node().map_or(0, N::stored)
+    }
+
+    fn compact_ahead(&self) -> (u64, Vec<N::Record>) {
+        self.node().map_or_else(|| (0, self.compact().collect()), N::compact_ahead)
     }
 }

@@ -39,6 +39,11 @@ pub trait HostAdapter<P: Process> {
         false
     }
 
+    /// Whether the records before a base of [`AdapterContext::compact_ahead`] may go, once no process needs them.
+    fn may_cut(&mut self, _cx: &mut AdapterContext<'_, P>) -> bool {
+        true
+    }
+
     /// Called when a compaction of the log has started.
     fn compaction_began(&mut self, _cx: &mut AdapterContext<'_, P>) {}
 }
@@ -89,6 +94,12 @@ where
     /// See [`Net::take_rerouted`].
     pub fn take_rerouted(&mut self) -> bool {
         self.links.take_rerouted()
+    }
+
+    /// Writes a base without what the processes have applied, unless the last such base still waits. The adapter sees to it that their own
+    /// storage catches up, and the host then removes the records before the base.
+    pub fn compact_ahead(&mut self) {
+        self.driver.compact_ahead();
     }
 
     /// The log, with its size and counters.

@@ -14,7 +14,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_model::label::{Label, Labelled};
-use quorate_model::{Context, DecodeError, Event, Instant, NodeId, Outbox, Pid, Process, Reader, Service, Wire};
+use quorate_model::{
+    Context, DecodeError, Event, Instant, NodeId, Outbox, Pid, Process, Reader, Service, Wire, Writer,
+};
 
 use super::adapter::Busy;
 use super::alarms::Alarms;
@@ -79,6 +81,8 @@ pub struct Driver<P: Process> {
     random: RandomSource,
     now: Instant,
     failed: Option<WalError>,
+    /// Whether the last base waits for its cut.
+    pub(super) is_ahead: bool,
     /// The size of the largest record that this batch has appended.
     pub(super) largest_record_bytes: usize,
     pub(super) flight: FlightRecorder,
@@ -88,6 +92,8 @@ struct Slot<P: Process> {
     pid: Pid,
     stream: u64,
     process: P,
+    /// How far the process's own storage must be durable before the last base may replace the records before it.
+    needs_stored: u64,
     outbox: Outbox<P>,
 }
 
@@ -120,7 +126,7 @@ where
             if pid.node != identity.node {
                 return Err(StartError::OtherNode(pid));
             }
-            slots.push(Slot { pid, stream: stream_of(pid), process, outbox: Outbox::new() });
+            slots.push(Slot { pid, stream: stream_of(pid), process, needs_stored: 0, outbox: Outbox::new() });
         }
         slots.sort_by_key(|slot| slot.pid);
         if let Some(pair) = slots.windows(2).find(|pair| pair[0].pid == pair[1].pid) {
@@ -157,6 +163,7 @@ where
             random: RandomSource::new(),
             now: Instant::default(),
             failed: None,
+            is_ahead: false,
             largest_record_bytes: 0,
             flight: FlightRecorder::default(),
         };
@@ -299,9 +306,43 @@ where
         let records: Vec<_> = records.collect();
         let began = self.wal.compact(records.into_iter().map(|(stream, record)| (stream, record.to_bytes())))?;
         if began {
-            self.flight.record(self.now, Kind::Compact, self.wal.next_sequence() - 1, self.wal.bytes());
+            self.is_ahead = false;
+            self.record_base();
         }
         Ok(began)
+    }
+
+    /// See [`super::AdapterContext::compact_ahead`].
+    pub(super) fn compact_ahead(&mut self) {
+        if self.is_ahead || self.wal.is_compacting() {
+            return;
+        }
+        let mut records = Vec::new();
+        for slot in &mut self.slots {
+            let (needs_stored, own) = slot.process.compact_ahead();
+            slot.needs_stored = needs_stored;
+            records.extend(own.into_iter().map(|record| (slot.stream, record)));
+        }
+        // `submit` reports a log that has failed.
+        if self
+            .wal
+            .compact_ahead(records.into_iter().map(|(stream, record)| (stream, record.to_bytes())))
+            .unwrap_or(false)
+        {
+            self.is_ahead = true;
+            self.record_base();
+        }
+    }
+
+    fn record_base(&mut self) {
+        self.flight.record(self.now, Kind::Compact, self.wal.next_sequence() - 1, self.wal.bytes());
+    }
+
+    /// Lets the last base replace the records before it, if the storage of all processes has caught up with it.
+    pub(super) fn cut_if_stored(&mut self) {
+        if self.slots.iter().all(|slot| slot.process.stored() >= slot.needs_stored) && self.wal.cut() {
+            self.is_ahead = false;
+        }
     }
 
     /// Sends a message, through the local queue if this host runs the receiver, else through the links.
@@ -376,7 +417,7 @@ where
             self.alarms.change(index, change, self.now, &mut self.random);
         }
         while let Some(record) = slot.outbox.take_record() {
-            let encode = |out: &mut Vec<u8>| {
+            let encode = |out: &mut Writer| {
                 let before = out.len();
                 record.encode(out);
                 self.largest_record_bytes = self.largest_record_bytes.max(out.len() - before);
@@ -408,8 +449,7 @@ where
 /// The stream of a process in the log of its node: the number of the service on the wire, then the shard.
 #[must_use]
 pub fn stream_of(pid: Pid) -> u64 {
-    let mut bytes = Vec::with_capacity(8);
-    Pid { node: NodeId(0), ..pid }.encode(&mut bytes);
+    let bytes = Pid { node: NodeId(0), ..pid }.to_bytes();
     u64::from(bytes[1]) << 32 | u64::from(pid.shard)
 }
 
@@ -417,7 +457,7 @@ pub fn stream_of(pid: Pid) -> u64 {
 #[must_use]
 pub fn pid_of(node: NodeId, stream: u64) -> Option<Pid> {
     let mut bytes = vec![0, u8::try_from(stream >> 32).ok()?];
-    (stream as u32).encode(&mut bytes);
+    bytes.extend((stream as u32).to_bytes());
     let pid = Pid::decode(&mut Reader::new(Bytes::from(bytes))).ok()?;
     Some(Pid { node, ..pid })
 }

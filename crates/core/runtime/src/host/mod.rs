@@ -388,12 +388,16 @@ where
             compaction.at_bytes = wal.bytes() + compaction.growth_bytes;
             compaction.not_before = now + COMPACTION_PAUSE;
         }
+        compaction.at_bytes = compaction.at_bytes.min(wal.bytes() + compaction.growth_bytes);
         let has_grown = wal.bytes() >= compaction.at_bytes || (wal.is_full() && now >= compaction.not_before);
         let cx = &mut AdapterContext { now, driver, links: net };
         let is_due = (has_grown && adapter.may_compact(cx)) || adapter.wants_compaction(cx);
         if is_due && driver.compact()? {
             compaction.is_under_way = true;
             adapter.compaction_began(&mut AdapterContext { now, driver, links: net });
+        }
+        if driver.is_ahead && adapter.may_cut(&mut AdapterContext { now, driver, links: net }) {
+            driver.cut_if_stored();
         }
         Ok(())
     }

@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use quorate_model::codec::{DecodeError, HEADER_BYTES, Header, Reader, Wire, put_frame};
+use quorate_model::codec::{DecodeError, HEADER_BYTES, Header, Reader, Wire, Writer, put_frame};
 use quorate_model::{NodeId, wire_struct};
 use quorate_tls::Stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -238,7 +238,7 @@ impl HelloError {
 
 impl Hello {
     /// Appends the encoding to `out`.
-    pub fn encode(&self, out: &mut Vec<u8>) {
+    pub fn encode(&self, out: &mut Writer) {
         self.release.encode(out);
         self.cluster.encode(out);
         self.node.encode(out);

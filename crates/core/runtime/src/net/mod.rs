@@ -50,7 +50,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
-use quorate_model::codec::{FRAME_BYTES_MAX, Wire, put_frame};
+use quorate_model::codec::{FRAME_BYTES_MAX, Wire};
 use quorate_model::level::LEVEL_OF_PREVIOUS_RELEASE;
 use quorate_model::time::{HybridClock, HybridTime};
 use quorate_model::{LEVEL_MAX, NodeId, Pid};
@@ -389,17 +389,17 @@ impl<M: Wire + Clone + Send + 'static> Net<M> {
         };
         let [urgent, bulk] = self.peers[index].dial(&self.common, shard);
         let (mut lane, mut bytes_max) = (bulk, self.common.config.outgoing_bytes_max);
-        let mut before = lane.encoded.len();
-        put_frame(hello::MESSAGE, &mut lane.encoded, |out| {
+        let mut before = lane.encoded.written();
+        lane.encoded.frame(hello::MESSAGE, |out| {
             stamp.encode(out);
             from.encode(out);
             to.encode(out);
             message.encode(out);
         });
-        if message.is_urgent() && lane.encoded.len() - before <= URGENT_FRAME_BYTES_MAX {
-            let frame = lane.encoded.drain(before..);
-            before = urgent.encoded.len();
-            urgent.encoded.extend(frame);
+        if message.is_urgent() && lane.encoded.len() - before.bytes() <= URGENT_FRAME_BYTES_MAX {
+            let start = std::mem::replace(&mut before, urgent.encoded.written());
+            lane.encoded.parts_after(start).for_each(|part| urgent.encoded.extend_from_slice(part));
+            lane.encoded.truncate(start);
             (lane, bytes_max) = (urgent, URGENT_BYTES_MAX);
         }
         let waiting_bytes = lane.queue.waiting_bytes() + lane.encoded.len();

@@ -1,13 +1,14 @@
 //! The sending side of a link: it dials, writes the queued messages, and pings.
 
 use std::convert::Infallible;
+use std::io::IoSlice;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use quorate_model::NodeId;
-use quorate_model::codec::{DecodeError, Wire};
+use quorate_model::codec::{DecodeError, Wire, Writer};
 use quorate_protocols::mesh::Route;
 use quorate_timing::Backoff;
 use quorate_tls::Stream;
@@ -35,13 +36,13 @@ const STALE_AFTER: Duration = Duration::from_secs(1);
 /// A peer is silent only if it has left this many pings unanswered. While a long transfer keeps the connection busy, none are sent.
 const UNANSWERED_COUNT_MAX: u32 = 5;
 
-/// The most bytes of one write. After each write, other tasks of the thread can run.
-const WRITE_BYTES_MAX: usize = 1 << 20;
+/// A write has less than twice so many bytes. After each write, other tasks of the thread can run.
+const WRITE_BYTES: usize = 512 << 10;
 
 /// The encoded messages that wait for one lane of a link.
 #[derive(Default)]
 pub(super) struct SendQueue {
-    waiting: Mutex<Vec<u8>>,
+    waiting: Mutex<Writer>,
     /// The size of `waiting` and of the bytes that are being written.
     waiting_bytes: AtomicUsize,
     wake: Notify,
@@ -54,16 +55,9 @@ impl SendQueue {
     }
 
     /// Appends complete frames, and leaves `frames` empty.
-    pub(super) fn push(&self, frames: &mut Vec<u8>) {
+    pub(super) fn push(&self, frames: &mut Writer) {
         self.waiting_bytes.fetch_add(frames.len(), Ordering::Relaxed);
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        if waiting.is_empty() {
-            std::mem::swap(&mut *waiting, frames);
-        } else {
-            waiting.extend_from_slice(frames);
-        }
-        drop(waiting);
-        frames.clear();
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).append(frames);
         self.wake.notify_one();
     }
 
@@ -71,9 +65,8 @@ impl SendQueue {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).trim();
     }
 
-    /// Moves all waiting frames into `into`, whose old buffer becomes the next queue. Their bytes count as waiting while the result lives.
-    fn take<'q>(&'q self, into: &'q mut Vec<u8>) -> Taken<'q> {
-        into.clear();
+    /// Moves all waiting frames into the empty `into`, whose memory becomes the next queue. They stay, and count as waiting, while the result lives.
+    fn take<'q>(&'q self, into: &'q mut Writer) -> Taken<'q> {
         std::mem::swap(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner), into);
         Taken { queue: self, frames: into }
     }
@@ -82,12 +75,13 @@ impl SendQueue {
 /// Frames that are being written.
 struct Taken<'q> {
     queue: &'q SendQueue,
-    frames: &'q [u8],
+    frames: &'q mut Writer,
 }
 
 impl Drop for Taken<'_> {
     fn drop(&mut self) {
         self.queue.waiting_bytes.fetch_sub(self.frames.len(), Ordering::Relaxed);
+        self.frames.clear();
     }
 }
 
@@ -115,7 +109,7 @@ pub(super) async fn dial<M: Wire + Send + 'static>(
         match connected {
             Ok((opened, buffer)) => {
                 if down_since.elapsed() > STALE_AFTER {
-                    queue.take(&mut Vec::new());
+                    queue.take(&mut Writer::default());
                 }
                 if std::mem::replace(&mut last_route, route) != route {
                     common.report_reroute(to.shard);
@@ -269,7 +263,7 @@ impl<M> Target<'_, M> {
     ) -> Result<Infallible, Ended> {
         let metrics = self.common.metrics_of(self.to.lane);
         let mut replaced = std::pin::pin!(replaced);
-        let mut sending = Vec::new();
+        let mut sending = Writer::default();
         let ping = frame_of(PING, &());
         let mut tick = tokio::time::interval(PING_EVERY);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -283,7 +277,7 @@ impl<M> Target<'_, M> {
                     if self.to.lane != Lane::Mesh {
                         self.common.routing.note_use(self.to.node, route, taken.frames.len());
                     }
-                    write_all(&mut stream, taken.frames, metrics).await?;
+                    write_all(&mut stream, &mut slices(taken.frames), metrics).await?;
                 }
                 count = stream.read_buf(&mut received) => {
                     if count? == 0 {
@@ -298,9 +292,8 @@ impl<M> Target<'_, M> {
                         return Err(Ended::Silent);
                     }
                     unanswered_count += 1;
-                    sending.clear();
                     sending.trim();
-                    write_all(&mut stream, &ping, metrics).await?;
+                    write_all(&mut stream, &mut [IoSlice::new(&ping)], metrics).await?;
                 }
             }
         }
@@ -386,19 +379,27 @@ enum Ended {
     Malformed(#[from] DecodeError),
 }
 
-/// Writes all of `bytes`. Fails if the peer takes nothing for [`SILENCE_MAX`]. Other tasks of the thread run in between.
-async fn write_all(stream: &mut Stream, bytes: &[u8], metrics: &NetMetrics) -> Result<(), Ended> {
-    let mut at = 0;
-    while at < bytes.len() {
-        let end = bytes.len().min(at + WRITE_BYTES_MAX);
-        let count = timeout(SILENCE_MAX, stream.write(&bytes[at..end])).await.map_err(|_| Ended::Stuck)??;
+fn slices(frames: &Writer) -> Vec<IoSlice<'_>> {
+    frames.parts().flat_map(|part| part.chunks(WRITE_BYTES)).map(IoSlice::new).collect()
+}
+
+/// Writes all of `slices`. Fails if the peer takes nothing for [`SILENCE_MAX`]. Other tasks of the thread run in between.
+async fn write_all(stream: &mut Stream, mut slices: &mut [IoSlice<'_>], metrics: &NetMetrics) -> Result<(), Ended> {
+    while !slices.is_empty() {
+        let mut bytes = 0;
+        let is_within = |slice: &&IoSlice<'_>| {
+            bytes += slice.len();
+            bytes - slice.len() < WRITE_BYTES
+        };
+        let written = stream.write_vectored(&slices[..slices.iter().take_while(is_within).count()]);
+        let count = timeout(SILENCE_MAX, written).await.map_err(|_| Ended::Stuck)??;
         if count == 0 {
             return Err(Ended::Closed);
         }
         metrics.writes.fetch_add(1, Ordering::Relaxed);
         metrics.sent_bytes.fetch_add(count as u64, Ordering::Relaxed);
-        at += count;
-        if at < bytes.len() {
+        IoSlice::advance_slices(&mut slices, count);
+        if !slices.is_empty() {
             tokio::task::yield_now().await;
         }
     }

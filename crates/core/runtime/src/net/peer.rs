@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_model::{NodeId, Wire};
+use quorate_model::{NodeId, Wire, Writer};
 use tokio::task::JoinHandle;
 
 use super::outgoing::{self, SendQueue};
@@ -19,7 +19,7 @@ pub(super) struct Peer {
 pub(super) struct PeerLane {
     pub dialing: JoinHandle<()>,
     /// Encoded messages that [`super::Net::flush`] will hand to `queue`.
-    pub encoded: Vec<u8>,
+    pub encoded: Writer,
     pub queue: Arc<SendQueue>,
 }
 
@@ -36,7 +36,7 @@ impl PeerLane {
     pub fn dial<M: Wire + Send + 'static>(common: &Arc<Common<M>>, to: LaneId, address: String) -> Self {
         let queue = Arc::new(SendQueue::default());
         let dial = outgoing::dial(Arc::clone(common), to, address, Arc::clone(&queue));
-        Self { dialing: tokio::spawn(dial), encoded: Vec::new(), queue }
+        Self { dialing: tokio::spawn(dial), encoded: Writer::default(), queue }
     }
 }
 

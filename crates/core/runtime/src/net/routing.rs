@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_metrics::{Histogram, Page};
-use quorate_model::{DecodeError, Feature, NodeId, Wire};
+use quorate_model::{DecodeError, Feature, NodeId, Wire, Writer};
 use quorate_protocols::mesh::{Delays, Greeting, Mesh, Outlook, PADDING_BYTES_MAX, Route};
 use quorate_protocols::operation::Condition;
 use tokio::runtime::{Builder, Handle};
@@ -203,7 +203,9 @@ async fn greet_peers<M: Wire + Send + 'static>(common: Arc<Common<M>>) {
         for (node, greeting) in greetings {
             // The mesh repeats a greeting that has no answer, and the repetitions must not pile up.
             if let Some((_, lane)) = lanes.get(&node).filter(|(_, lane)| lane.queue.waiting_bytes() == 0) {
-                lane.queue.push(&mut frame_of(GREETING, &greeting));
+                let mut frame = Writer::default();
+                frame.frame(GREETING, |out| greeting.encode(out));
+                lane.queue.push(&mut frame);
             }
         }
         publish(&common, outlook);

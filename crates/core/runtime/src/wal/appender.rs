@@ -57,9 +57,16 @@ impl Appender {
         self.file_bytes
     }
 
-    /// Writes `parts` at `end`, where the last ones ended, and fills up their last sector. `writes_ahead` allows zeros for later batches.
-    pub fn append(&mut self, end: u64, parts: &[&[u8]], writes_ahead: bool) -> io::Result<()> {
-        let batch_bytes = whole_sectors(parts.iter().map(|part| part.len()).sum());
+    /// Writes `bytes` at `end`, where the last ones ended, and fills up their last sector. `fill` appends them to the memory from which the
+    /// disk reads. `writes_ahead` allows zeros for later batches.
+    pub fn append(
+        &mut self,
+        end: u64,
+        bytes: usize,
+        fill: impl FnOnce(&mut Vec<u8>),
+        writes_ahead: bool,
+    ) -> io::Result<()> {
+        let batch_bytes = whole_sectors(bytes);
         self.short_bytes =
             if batch_bytes <= SHORT_BYTES_MAX { self.short_bytes.saturating_add(batch_bytes) } else { 0 };
         let offset = end - self.last_page.len() as u64;
@@ -77,7 +84,9 @@ impl Appender {
         let start = address.next_multiple_of(self.page_bytes) - address;
         self.buffer.resize(start, 0);
         self.buffer.append(&mut self.last_page);
-        parts.iter().for_each(|part| self.buffer.extend_from_slice(part));
+        let filled = self.buffer.len() + bytes;
+        fill(&mut self.buffer);
+        assert_eq!(self.buffer.len(), filled, "a batch has the length that was announced");
         self.buffer.resize(start + used, FILLER);
         self.last_page.extend_from_slice(&self.buffer[start + used - used % self.page_bytes..]);
         self.buffer.resize(start + len, 0);
@@ -124,8 +133,7 @@ mod tests {
                 let room = FILE_BYTES as usize - expected.len();
                 let len_max = room.min([600, 9_000, 30_000, 200_000][random.random_range(0..4)]);
                 let batch = vec![random.random_range(1..FILLER); random.random_range(1..=len_max)];
-                let (head, records) = batch.split_at(batch.len() / 3);
-                appender.append(expected.len() as u64, &[head, records], true)?;
+                appender.append(expected.len() as u64, batch.len(), |out| out.extend(&batch), true)?;
                 expected.extend(&batch);
                 expected.resize(whole_sectors(expected.len()), FILLER);
                 let found = std::fs::read(path.path().join("segment"))?;
@@ -149,7 +157,7 @@ mod tests {
             for &len in lengths {
                 fresh_count += u32::from(end + len as u64 > appender.written_to);
                 wasted_bytes += if len > SHORT_BYTES_MAX { appender.written_to - end } else { 0 };
-                appender.append(end, &[&vec![1; len]], true)?;
+                appender.append(end, len, |out| out.resize(out.len() + len, 1), true)?;
                 end += len as u64;
             }
             Ok((fresh_count, wasted_bytes))

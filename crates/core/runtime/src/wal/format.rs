@@ -266,31 +266,18 @@ impl<'a> Records<'a> {
     }
 }
 
-/// Appends a record whose place is unknown. [`seal_records`] completes it.
-pub fn put_record(out: &mut Vec<u8>, stream: u64, write: impl FnOnce(&mut Vec<u8>)) {
-    let start = out.len();
-    out.extend_from_slice(&[0; RECORD_HEAD_BYTES]);
-    out[start + 8..start + 16].copy_from_slice(&stream.to_le_bytes());
-    write(out);
-    let length = out.len() - start - RECORD_HEAD_BYTES;
-    assert!(
-        length <= PAYLOAD_BYTES_MAX,
-        "a record of {length} bytes is too large: the process that appends it must limit its size"
-    );
-    out[start + 4..start + 8].copy_from_slice(&(length as u32).to_le_bytes());
+/// Appends the head of a record whose place is unknown. Its payload follows, and [`seal_records`] completes it.
+pub(super) fn put_record_head(out: &mut Vec<u8>, stream: u64, payload_bytes: usize) {
+    out.extend_from_slice(&[0; 4]);
+    out.extend_from_slice(&(payload_bytes as u32).to_le_bytes());
+    out.extend_from_slice(&stream.to_le_bytes());
 }
 
-/// The end of the record that starts at `at` of `records`.
-#[must_use]
-pub fn record_end(records: &[u8], at: usize) -> usize {
-    at + RECORD_HEAD_BYTES + u32_at(&records[at..], 4) as usize
-}
-
-/// Writes the checksums of records that [`put_record`] has made, when their place is known.
-pub fn seal_records(records: &mut [u8], folder: u64, mut place: WalPosition, mut sequence: u64) {
+/// Writes the checksums of records, when their place is known.
+pub(super) fn seal_records(records: &mut [u8], folder: u64, mut place: WalPosition, mut sequence: u64) {
     let mut at = 0;
     while at < records.len() {
-        let end = record_end(records, at);
+        let end = at + RECORD_HEAD_BYTES + u32_at(&records[at..], 4) as usize;
         let stream = u64_at(&records[at..], 8);
         let checksum = record_checksum(folder, place, sequence, stream, &records[at + RECORD_HEAD_BYTES..end]);
         records[at..at + 4].copy_from_slice(&checksum.to_le_bytes());
@@ -362,8 +349,9 @@ mod tests {
     #[test]
     fn a_batch_passes_only_at_its_place() {
         let mut body = Vec::new();
-        put_record(&mut body, 7, |out| out.extend_from_slice(b"payload"));
-        put_record(&mut body, 8, |_| {});
+        put_record_head(&mut body, 7, 7);
+        body.extend_from_slice(b"payload");
+        put_record_head(&mut body, 8, 0);
         let place = WalPosition { segment: 3, offset: 1024 };
         let head = BatchHead {
             kind: BatchKind::Records,

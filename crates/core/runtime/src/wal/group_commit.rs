@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_metrics::{Distribution, Histogram};
+use quorate_model::Writer;
 
 use super::Options;
 use super::disk::Disk;
@@ -34,8 +35,20 @@ pub struct Wal {
     thread: Option<JoinHandle<()>>,
 }
 
-/// The records (stream, payload) that a compaction writes. There may be many, so the log's thread encodes them.
-type Base = Box<dyn Iterator<Item = (u64, Bytes)> + Send>;
+/// What a compaction writes.
+struct Base {
+    /// Stream and payload. There may be many, so the log's thread encodes them.
+    records: Box<dyn Iterator<Item = (u64, Bytes)> + Send>,
+    is_ahead: bool,
+}
+
+/// What the thread has to do after the records that it has taken, in this order.
+struct Work {
+    cuts: bool,
+    base: Option<Base>,
+    /// Whether the log is closing and has nothing else to do.
+    is_last: bool,
+}
 
 struct Shared {
     state: Mutex<State>,
@@ -57,6 +70,7 @@ struct State {
     records: WriteBuffer,
     base: Option<Base>,
     records_after_base: WriteBuffer,
+    is_cut_due: bool,
     is_closing: bool,
     is_trim_due: bool,
     /// Whether the thread may be waiting for records. Waking it costs a system call also while it syncs.
@@ -119,7 +133,7 @@ impl Wal {
     ///
     /// # Panics
     /// If the payload is larger than [`super::format::PAYLOAD_BYTES_MAX`].
-    pub fn append_with(&mut self, stream: u64, write: impl FnOnce(&mut Vec<u8>)) -> Result<u64, WalError> {
+    pub fn append_with(&mut self, stream: u64, write: impl FnOnce(&mut Writer)) -> Result<u64, WalError> {
         self.check()?;
         self.buffer.put(stream, write);
         let sequence = self.next_sequence;
@@ -130,10 +144,10 @@ impl Wal {
     /// Hands the appended records to the log's thread, if there are any.
     pub fn submit(&mut self) -> Result<(), WalError> {
         self.check()?;
-        if self.buffer.count == 0 {
+        if self.buffer.count() == 0 {
             return Ok(());
         }
-        self.shared.backlog_bytes.fetch_add(self.buffer.bytes.len() as u64, Ordering::Relaxed);
+        self.shared.backlog_bytes.fetch_add(self.buffer.bytes() as u64, Ordering::Relaxed);
         let mut state = self.shared.state();
         if state.base.is_some() {
             state.records_after_base.append(&mut self.buffer);
@@ -164,13 +178,37 @@ impl Wal {
     where
         I: IntoIterator<Item = (u64, Bytes), IntoIter: Send + 'static>,
     {
+        self.begin(Base { records: Box::new(records.into_iter()), is_ahead: false })
+    }
+
+    /// Like [`Wal::compact`], but the records that were appended so far stay until [`Wal::cut`].
+    pub fn compact_ahead<I>(&mut self, records: I) -> Result<bool, WalError>
+    where
+        I: IntoIterator<Item = (u64, Bytes), IntoIter: Send + 'static>,
+    {
+        self.begin(Base { records: Box::new(records.into_iter()), is_ahead: true })
+    }
+
+    /// Lets the base of the last compaction replace the records before it, once the submitted records are durable. Returns whether it
+    /// will: not while that base is being written.
+    pub fn cut(&mut self) -> bool {
+        if self.is_compacting() {
+            return false;
+        }
+        let mut state = self.shared.state();
+        state.is_cut_due = true;
+        self.wake(state);
+        true
+    }
+
+    fn begin(&mut self, base: Base) -> Result<bool, WalError> {
         if self.is_compacting() || self.is_short_of_space() {
             self.check()?;
             return Ok(false);
         }
         self.submit()?;
         self.shared.is_compacting.store(true, Ordering::Relaxed);
-        self.shared.state().base = Some(Box::new(records.into_iter()));
+        self.shared.state().base = Some(base);
         self.shared.wake.notify_one();
         Ok(true)
     }
@@ -220,7 +258,7 @@ impl Wal {
 
     /// Frees what the buffers took for a burst. The log's thread does that for its own buffers, before its next batch.
     pub(crate) fn trim(&mut self) {
-        self.buffer.bytes.trim();
+        self.buffer.trim();
         let mut state = self.shared.state();
         state.is_trim_due = true;
         self.wake(state);
@@ -287,9 +325,9 @@ fn write_until_closed(shared: &Shared, log: &mut Log) -> Result<(), WalError> {
     let mut taken = WriteBuffer::default();
     let mut is_marked = true;
     loop {
-        let (base, is_closing) = wait_for_work(shared, log, &mut taken, &mut is_marked)?;
-        if taken.count > 0 {
-            let (count, bytes) = (taken.count, taken.bytes.len() as u64);
+        let Work { cuts, base, is_last } = wait_for_work(shared, log, &mut taken, &mut is_marked)?;
+        if taken.count() > 0 {
+            let (count, bytes) = (taken.count(), taken.bytes() as u64);
             let (written, took) = crate::syncs::timed(|| log.write(&mut taken));
             written?;
             shared.sync_time.observe(took);
@@ -305,51 +343,59 @@ fn write_until_closed(shared: &Shared, log: &mut Log) -> Result<(), WalError> {
             shared.log_bytes.store(log.bytes(), Ordering::Relaxed);
             (shared.notify)();
         }
-        if let Some(base) = base {
-            log.compact(base)?;
+        if cuts {
+            log.cut()?;
+            shared.log_bytes.store(log.bytes(), Ordering::Relaxed);
+            (shared.notify)();
+        }
+        if let Some(Base { records, is_ahead }) = base {
+            if is_ahead {
+                log.compact_ahead(records)?;
+            } else {
+                log.compact(records)?;
+            }
             shared.log_bytes.store(log.bytes(), Ordering::Relaxed);
             shared.is_compacting.store(false, Ordering::Relaxed);
             is_marked = false;
             (shared.notify)();
-        } else if is_closing && taken.count == 0 {
+        } else if is_last {
             log.mark_synced()?;
             return log.sync();
         }
     }
 }
 
-/// Waits for submitted records or a compaction, and takes them. Returns the base of the compaction, and whether the log is closing and has
-/// no other work. Marks the last batch as synced when the log becomes idle.
+/// Waits for submitted records or a compaction, and takes them. Marks the last batch as synced when the log becomes idle.
 fn wait_for_work(
     shared: &Shared,
     log: &mut Log,
     taken: &mut WriteBuffer,
     is_marked: &mut bool,
-) -> Result<(Option<Base>, bool), WalError> {
+) -> Result<Work, WalError> {
     let mut state = shared.state();
     loop {
         if std::mem::take(&mut state.is_trim_due) {
             // Submitting waits for the lock, so nothing is copied while it is held.
             let State { records, records_after_base, .. } = &mut *state;
-            for buffer in [records, records_after_base].into_iter().filter(|buffer| buffer.count == 0) {
-                buffer.bytes.trim();
+            for buffer in [records, records_after_base].into_iter().filter(|buffer| buffer.count() == 0) {
+                buffer.trim();
             }
             drop(state);
-            taken.bytes.trim();
+            taken.trim();
             log.trim();
             state = shared.state();
             continue;
         }
         let is_short_of_space = log.is_short_of_space();
         shared.is_short_of_space.store(is_short_of_space, Ordering::Relaxed);
-        let has_work = state.records.count > 0 || state.base.is_some();
+        let has_work = state.records.count() > 0 || state.base.is_some() || state.is_cut_due;
         state.needs_wake = !has_work;
         if has_work || state.is_closing {
             std::mem::swap(taken, &mut state.records);
             let State { records, base, records_after_base, .. } = &mut *state;
             records.append(records_after_base); // the thread takes these after it has written the base
-            let base = base.take();
-            return Ok((base, state.is_closing && !has_work));
+            let (base, cuts) = (base.take(), std::mem::take(&mut state.is_cut_due));
+            return Ok(Work { cuts, base, is_last: !has_work });
         }
         if *is_marked && !is_short_of_space && log.is_prepared() {
             state = shared.wake.wait(state).unwrap_or_else(PoisonError::into_inner);
@@ -357,7 +403,8 @@ fn wait_for_work(
         }
         let (again, waited) = shared.wake.wait_timeout(state, IDLE).unwrap_or_else(PoisonError::into_inner);
         state = again;
-        if waited.timed_out() && !*is_marked && state.records.count == 0 && state.base.is_none() && !state.is_closing {
+        if waited.timed_out() && !*is_marked && state.records.count() == 0 && state.base.is_none() && !state.is_closing
+        {
             drop(state);
             log.mark_synced()?;
             *is_marked = true;

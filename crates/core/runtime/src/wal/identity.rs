@@ -87,6 +87,10 @@ impl FolderIdentity {
     /// # Errors
     /// If the disk fails.
     pub fn write(&self, disk: &dyn Disk) -> Result<(), OpenError> {
+        self.replace_file(disk).map_err(|source| io_error(disk, "write the identity file", source))
+    }
+
+    pub(super) fn replace_file(&self, disk: &dyn Disk) -> io::Result<()> {
         let mut bytes = Vec::new();
         put_frame(IDENTITY_KIND, &mut bytes, |out| {
             self.format.encode(out);
@@ -94,7 +98,7 @@ impl FolderIdentity {
             self.identity.node.encode(out);
             self.folder.encode(out);
         });
-        disk.replace(IDENTITY_NAME, &bytes).map_err(|source| io_error(disk, "write the identity file", source))
+        disk.replace(IDENTITY_NAME, &bytes)
     }
 
     /// Checks that the folder belongs to `wanted`.

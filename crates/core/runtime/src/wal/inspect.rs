@@ -82,11 +82,11 @@ pub type Visit<'v> = dyn FnMut(Row, Option<&[u8]>) -> ControlFlow<()> + 'v;
 /// If the identity file cannot be read, or if the disk fails. Damage is not an error here, but a part of the result.
 pub fn inspect(disk: &dyn Disk, visit: &mut Visit<'_>) -> Result<Verdict, OpenError> {
     let missing = || OpenError::Identity { folder: disk.display(), what: "missing: this is no log folder".to_owned() };
-    let FolderIdentity { identity, folder, .. } = FolderIdentity::read(disk)?.ok_or_else(missing)?;
+    let FolderIdentity { identity, folder, format } = FolderIdentity::read(disk)?.ok_or_else(missing)?;
     let mut verdict = Verdict { cluster: identity.cluster, node: identity.node.0, ..Verdict::default() };
     let segments = Segments::list(disk, folder)?;
-    let base = segments.base().map_err(WalkError::Failed);
-    match base.and_then(|base| segments.walk(base, &mut |seen| visit_row(&seen, &mut verdict, visit))) {
+    let bases = segments.bases(format).map_err(WalkError::Failed);
+    match bases.and_then(|bases| segments.walk(&bases, &mut |seen| visit_row(&seen, &mut verdict, visit))) {
         Ok(walked) => verdict.torn = walked.torn,
         Err(WalkError::Failed(OpenError::Damaged(damage))) => verdict.damage = Some(damage),
         Err(WalkError::Failed(error)) => return Err(error),

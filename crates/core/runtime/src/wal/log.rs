@@ -1,10 +1,11 @@
 //! The log itself: it writes and syncs batches, starts new segments, and compacts. [`super::Wal`] runs it on a thread of its own.
 //!
 //! *Compaction* replaces all records by a shorter list with the same result. (1) It writes this list as a *base* at the start of a new
-//! chain of segments, and syncs it. (2) Only then it removes the old chain. So a crash leaves either the complete old chain and an
-//! incomplete base, or a complete base, and [`super::recover`] starts at the newest complete base. (3) Nothing is appended before the old
-//! chain is removed durably, so a complete old chain has every record. (4) An old chain that has lost a segment is not taken for complete,
-//! because the head of the base says where the old chain ended.
+//! *generation* of segments, and syncs it. (2) Only then it *cuts* the log, by removing the segment right before the base and then the
+//! others. (3) A base *ahead* has that result only once the processes' own storage has caught up. Its cut waits for that, and records are
+//! appended meanwhile. (4) [`super::recover`] starts after the last gap, and leaves out later bases. So it relies on a base only after its cut.
+//!
+//! Rejected: writing the base when the storage has caught up. It then repeats all records that came meanwhile, and new ones wait for that.
 //!
 //! *Cost*: one write and one data sync for each batch; one directory sync for each segment, ahead of time.
 
@@ -20,15 +21,15 @@ use super::appender::Appender;
 use super::disk::Disk;
 use super::error::{OpenError, WalError, segment_name};
 use super::format::{
-    BATCH_HEAD_BYTES, BatchHead, BatchKind, RecordAt, SECTOR_BYTES, SegmentHead, WalPosition, record_end, seal_records,
-    whole_sectors,
+    BATCH_HEAD_BYTES, BatchHead, BatchKind, RECORD_HEAD_BYTES, RecordAt, SECTOR_BYTES, SegmentHead, WalPosition,
+    seal_records, whole_sectors,
 };
 use super::identity::{FolderIdentity, Identity, io_error};
-use super::migration::{newest, upgraded};
+use super::migration::{AHEAD_FORMAT, initial, upgraded};
 use super::next_segment::{NextSegment, prepare};
 use super::obsolete::ObsoleteSegments;
 use super::recover::{Item, Segments, Torn, WalkEnd, WalkError, holds_no_record, repair};
-use super::write_buffer::WriteBuffer;
+use super::write_buffer::{Listed, WriteBuffer};
 
 /// The length of the first segment, in bytes, if the options allow such a length. Later segments have their full length, so they have space
 /// for the records that are being written when the disk becomes full.
@@ -55,10 +56,12 @@ pub struct Recovered {
 /// An open log. Each [`WalError`] is final: the log must not be used any more. Records that were durable before still are.
 pub struct Log {
     pub(super) disk: Arc<dyn Disk>,
-    folder: u64,
+    pub(super) identity: FolderIdentity,
     pub(super) options: Options,
     generation: u64,
-    /// The full segments of the chain: number and length.
+    /// The segment of the last base that was written since the log was opened, or 0.
+    base_segment: u64,
+    /// The full segments: number and length.
     sealed: VecDeque<(u64, u64)>,
     appender: Appender,
     /// The end of the last batch that was written.
@@ -94,9 +97,9 @@ impl Log {
         found.check(identity, &*disk)?;
         let folder = found.folder;
         let segments = Segments::list(&*disk, folder)?;
-        let base = segments.base()?;
+        let bases = segments.bases(found.format)?;
         let (mut record_count, mut format) = (0, found.format);
-        let walked = segments.walk(base, &mut |seen| {
+        let walked = segments.walk(&bases, &mut |seen| {
             match seen {
                 Item::Segment(head) => format = head.format,
                 Item::Batch(..) => {}
@@ -111,14 +114,14 @@ impl Log {
             WalkError::Failed(error) => error,
             WalkError::Stopped => unreachable!("the visitor does not stop"),
         })?;
-        let repaired = repair(&*disk, &segments, base, &walked);
+        let repaired = repair(&*disk, &segments, &walked);
         repaired.map_err(|source| io_error(&*disk, "cut the torn end of the log", source))?;
         let (next_sequence, torn) = (walked.next_sequence, walked.torn.clone());
         let recovered = Recovered { record_count, next_sequence, torn, is_new: false, folder };
-        let mut log = Self::after(walked, disk, folder, options, lock)?;
+        let mut log = Self::after(walked, disk, found, options, lock)?;
         log.prepare_ahead();
-        log.migrate(found, format)?;
-        log.obsolete.remove(&log.disk, log.options.prepare_ahead);
+        log.migrate(format)?;
+        log.obsolete.remove(&log.disk, 0, log.options.prepare_ahead);
         Ok((log, recovered))
     }
 
@@ -153,11 +156,12 @@ impl Log {
         let (_, file_bytes) = prepared.map_err(|source| io_error(&*disk, "make the first segment", source))?;
         let start = WalPosition { segment: 1, offset: 0 };
         let empty = WalkEnd { end: start, next_sequence: 1, segments: vec![(1, file_bytes)], ..WalkEnd::default() };
-        let mut log = Self::after(empty, disk, folder, options, lock)?;
+        let identity = FolderIdentity { identity: identity.clone(), folder, format: initial(options.formats) };
+        let mut log = Self::after(empty, disk, identity, options, lock)?;
         log.synced = WalPosition::default(); // not even the head of the segment is there
         let begun = log.begin_base().and_then(|()| log.end_base(0));
         begun.map_err(|error| io_error(&*log.disk, "make the first segment", io::Error::other(error)))?;
-        FolderIdentity { identity: identity.clone(), folder, format: newest(log.options.formats) }.write(&*log.disk)?;
+        log.identity.write(&*log.disk)?;
         log.prepare_ahead();
         let recovered = Recovered { next_sequence: 1, is_new: true, folder, ..Recovered::default() };
         Ok((log, recovered))
@@ -167,7 +171,7 @@ impl Log {
     fn after(
         walked: WalkEnd,
         disk: Arc<dyn Disk>,
-        folder: u64,
+        identity: FolderIdentity,
         options: Options,
         lock: Box<dyn Send>,
     ) -> Result<Self, OpenError> {
@@ -178,9 +182,10 @@ impl Log {
         let appender = opened.map_err(|source| io_error(&*disk, &format!("open {name}"), source))?;
         Ok(Self {
             disk,
-            folder,
+            identity,
             options,
             generation: walked.generation,
+            base_segment: 0,
             sealed,
             appender,
             end: walked.end,
@@ -217,24 +222,8 @@ impl Log {
     }
 
     /// Writes and syncs all records of `buffer`, and leaves it empty. They are durable when this returns without an error.
-    ///
-    /// # Panics
-    /// If `buffer` counts other records than it holds.
     pub fn write(&mut self, buffer: &mut WriteBuffer) -> Result<(), WalError> {
-        let wanted = self.next_sequence + buffer.count;
-        let mut at = 0;
-        while at < buffer.bytes.len() {
-            let (end, count) = self.batch_end(&buffer.bytes, at);
-            let first_sequence = self.next_sequence;
-            self.write_batch(BatchKind::Records, &mut buffer.bytes[at..end], count, first_sequence)?;
-            self.next_sequence += u64::from(count);
-            self.sync()?;
-            at = end;
-        }
-        assert!(self.next_sequence == wanted, "a write buffer held other records than the {} it counted", buffer.count);
-        buffer.bytes.clear();
-        buffer.count = 0;
-        Ok(())
+        self.write_batches(BatchKind::Records, buffer, self.next_sequence).map(drop)
     }
 
     /// Writes an empty batch, which records that the last batch was synced. The empty batch itself is not synced. Recovery uses this to
@@ -244,45 +233,68 @@ impl Log {
         if self.end.offset + SECTOR_BYTES as u64 > self.appender.file_bytes() {
             return Ok(());
         }
-        self.write_batch(BatchKind::Records, &mut [], 0, self.next_sequence)
+        self.write_batch(BatchKind::Records, &[], &mut |_, _| (), self.next_sequence)
     }
 
     /// Replaces all records that were written so far by `base` (stream, payload), which must have the same result.
     pub fn compact(&mut self, base: impl IntoIterator<Item = (u64, Bytes)>) -> Result<(), WalError> {
-        let old: Vec<u64> = self.sealed.iter().map(|&(number, _)| number).chain([self.end.segment]).collect();
-        self.roll(true, SECTOR_BYTES)?;
-        self.begin_base()?;
-        let (mut part, mut index) = (WriteBuffer::default(), 0);
-        for (stream, payload) in base {
-            part.put(stream, |out| out.extend_from_slice(&payload));
-            if part.bytes.len() >= BASE_WRITE_BYTES.min(self.options.batch_bytes_max) {
-                index = self.write_base(&mut part, index)?;
-            }
+        self.write_base(base)?;
+        self.cut()
+    }
+
+    /// Writes a `base` that replaces the records before it only at [`Log::cut`]. From now on 0.2.0 refuses the log. Does nothing if the
+    /// disk has no space to note that.
+    pub fn compact_ahead(&mut self, base: impl IntoIterator<Item = (u64, Bytes)>) -> Result<(), WalError> {
+        match self.raise_format(AHEAD_FORMAT) {
+            Ok(()) => self.write_base(base),
+            Err(error) => match WalError::new("change the format of", self.disk.display(), &error) {
+                WalError::Full { .. } => Ok(()),
+                error => Err(error),
+            },
         }
-        index = self.write_base(&mut part, index)?;
-        self.end_base(index)?;
-        assert!(self.synced == self.end, "a compaction would remove the old log before the new one is on disk");
-        for &number in &old {
-            ObsoleteSegments::retire(&*self.disk, number).map_err(|error| failed("rename", number, &error))?;
-        }
-        self.disk.sync_names().map_err(|error| WalError::new("sync the names in", self.disk.display(), &error))?;
-        self.obsolete.remove(&self.disk, self.options.prepare_ahead);
-        self.sealed.retain(|(number, _)| !old.contains(number));
+    }
+
+    /// Takes the segments before the last base out of the log.
+    pub fn cut(&mut self) -> Result<(), WalError> {
+        let count = self.sealed.partition_point(|&(number, _)| number < self.base_segment);
+        let Some((gap, _)) = self.sealed.drain(..count).next_back() else { return Ok(()) };
+        ObsoleteSegments::make_gap(&*self.disk, gap).map_err(|error| failed("rename", gap, &error))?;
+        self.obsolete.remove(&self.disk, gap, self.options.prepare_ahead);
         Ok(())
     }
 
-    /// Writes a part of a base, whose first record has the number `index` in the base. Returns the number of the next record.
-    fn write_base(&mut self, part: &mut WriteBuffer, mut index: u64) -> Result<u64, WalError> {
-        let mut at = 0;
-        while at < part.bytes.len() {
-            let (end, count) = self.batch_end(&part.bytes, at);
-            self.write_batch(BatchKind::Base, &mut part.bytes[at..end], count, index)?;
-            index += u64::from(count);
-            at = end;
+    fn write_base(&mut self, base: impl IntoIterator<Item = (u64, Bytes)>) -> Result<(), WalError> {
+        self.roll(true, SECTOR_BYTES)?;
+        self.begin_base()?;
+        let (segment, mut part, mut index) = (self.end.segment, WriteBuffer::default(), 0);
+        for (stream, payload) in base {
+            part.put(stream, |out| out.share(&payload));
+            if part.bytes() >= BASE_WRITE_BYTES.min(self.options.batch_bytes_max) {
+                index = self.write_batches(BatchKind::Base, &mut part, index)?;
+            }
         }
-        part.bytes.clear();
-        part.count = 0;
-        Ok(index)
+        index = self.write_batches(BatchKind::Base, &mut part, index)?;
+        self.end_base(index)?;
+        assert!(self.synced == self.end, "a compaction would remove the old log before the new one is on disk");
+        self.base_segment = segment;
+        Ok(())
+    }
+
+    /// Writes the records of `buffer`, of which the first has the number `next`, and leaves it empty. Returns the number after the last.
+    fn write_batches(&mut self, kind: BatchKind, buffer: &mut WriteBuffer, mut next: u64) -> Result<u64, WalError> {
+        let (mut records, mut copy) = buffer.records();
+        while !records.is_empty() {
+            let (batch, rest) = records.split_at(self.batch_len(records));
+            self.write_batch(kind, batch, &mut copy, next)?;
+            (records, next) = (rest, next + batch.len() as u64);
+            if kind == BatchKind::Records {
+                self.next_sequence = next;
+                self.sync()?;
+            }
+        }
+        drop(copy);
+        buffer.clear();
+        Ok(next)
     }
 
     /// Whether the next segment could not be prepared, most likely because the disk is full. The log can still fill its current segment.
@@ -309,53 +321,54 @@ impl Log {
         Ok(())
     }
 
-    /// The end of the batch that starts at `at` of `records`, and the number of its records.
-    fn batch_end(&self, records: &[u8], at: usize) -> (usize, u32) {
-        let mut end = record_end(records, at);
-        let mut count = 1;
-        while end < records.len() {
-            let next = record_end(records, end);
-            if next - at > self.options.batch_bytes_max {
-                break;
-            }
-            end = next;
-            count += 1;
-        }
-        (end, count)
+    /// How many of `records` the next batch has.
+    fn batch_len(&self, records: &[Listed]) -> usize {
+        let mut bytes = 0;
+        let fitting = records.iter().take_while(|(_, length)| {
+            bytes += RECORD_HEAD_BYTES + length;
+            bytes <= self.options.batch_bytes_max
+        });
+        fitting.count().max(1)
     }
 
     fn write_batch(
         &mut self,
         kind: BatchKind,
-        records: &mut [u8],
-        record_count: u32,
+        records: &[Listed],
+        copy: &mut impl FnMut(&[Listed], &mut Vec<u8>),
         first_sequence: u64,
     ) -> Result<(), WalError> {
-        let disk_bytes = whole_sectors(BATCH_HEAD_BYTES + records.len());
+        let body_bytes: usize = records.iter().map(|(_, length)| RECORD_HEAD_BYTES + length).sum();
+        let disk_bytes = whole_sectors(BATCH_HEAD_BYTES + body_bytes);
         if self.end.offset + disk_bytes as u64 > self.appender.file_bytes() {
             self.roll(false, disk_bytes)?;
         }
         let head = BatchHead {
             kind,
-            body_bytes: u32::try_from(records.len()).expect("a batch is one record or within batch_bytes_max"),
-            record_count,
+            body_bytes: u32::try_from(body_bytes).expect("a batch is one record or within batch_bytes_max"),
+            record_count: records.len() as u32,
             batch: self.next_batch,
             first_sequence,
             synced: self.synced,
             previous_checksum: self.previous_checksum,
         };
-        let (head, checksum) = head.encode(self.folder, self.end);
+        let (head, checksum) = head.encode(self.identity.folder, self.end);
         let place = WalPosition { offset: self.end.offset + BATCH_HEAD_BYTES as u64, ..self.end };
-        seal_records(records, self.folder, place, first_sequence);
-        self.append(&[&head, records])?;
+        let folder = self.identity.folder;
+        self.append(BATCH_HEAD_BYTES + body_bytes, |out| {
+            out.extend_from_slice(&head);
+            let body_start = out.len();
+            copy(records, out);
+            seal_records(&mut out[body_start..], folder, place, first_sequence);
+        })?;
         self.end.offset += disk_bytes as u64;
         self.next_batch += 1;
         self.previous_checksum = checksum;
         Ok(())
     }
 
-    fn append(&mut self, parts: &[&[u8]]) -> Result<(), WalError> {
-        let written = self.appender.append(self.end.offset, parts, self.options.prepare_ahead);
+    fn append(&mut self, bytes: usize, fill: impl FnOnce(&mut Vec<u8>)) -> Result<(), WalError> {
+        let written = self.appender.append(self.end.offset, bytes, fill, self.options.prepare_ahead);
         written.map_err(|error| failed("write to", self.end.segment, &error))
     }
 
@@ -370,7 +383,8 @@ impl Log {
         let bytes = self.options.segment_bytes.max((SECTOR_BYTES + batch_bytes) as u64);
         let taken = self.next_segment.take(&self.disk, number, bytes);
         let (file, file_bytes) = taken.map_err(|error| failed("make", number, &error))?;
-        self.sealed.push_back((self.end.segment, self.appender.file_bytes()));
+        // The space that a base leaves unused is no growth of the log.
+        self.sealed.push_back((self.end.segment, if is_base { self.end.offset } else { self.appender.file_bytes() }));
         self.appender.roll(file, file_bytes);
         let previous_end = self.end.offset;
         self.end = WalPosition { segment: number, offset: 0 };
@@ -389,15 +403,15 @@ impl Log {
     }
 
     fn end_base(&mut self, record_count: u64) -> Result<(), WalError> {
-        self.write_batch(BatchKind::BaseEnd, &mut [], 0, record_count)?;
+        self.write_batch(BatchKind::BaseEnd, &[], &mut |_, _| (), record_count)?;
         self.sync()
     }
 
     fn write_head(&mut self, is_base: bool, previous_end: u64) -> Result<(), WalError> {
         assert!(self.synced.offset == previous_end, "the head of a segment would call bytes synced that are not");
         let head = SegmentHead {
-            format: newest(self.options.formats),
-            folder: self.folder,
+            format: initial(self.options.formats),
+            folder: self.identity.folder,
             segment: self.end.segment,
             bytes: self.appender.file_bytes(),
             generation: self.generation,
@@ -407,7 +421,7 @@ impl Log {
             first_sequence: self.next_sequence,
             previous_checksum: self.previous_checksum,
         };
-        self.append(&[&head.encode()])?;
+        self.append(SECTOR_BYTES, |out| out.extend_from_slice(&head.encode()))?;
         self.end.offset = SECTOR_BYTES as u64;
         Ok(())
     }

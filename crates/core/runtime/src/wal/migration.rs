@@ -1,7 +1,7 @@
 //! The formats of the log, and the migration of a log that an earlier release wrote.
 //!
 //! Each segment names its format, and the identity file names the latest one. When a log is opened, the records of older segments are
-//! converted to the latest format before processes replay them. New records are written to new segments in the latest format, and the next
+//! converted to the latest format before processes replay them. New records are written to new segments in the latest format of records, and the next
 //! compaction replaces the old segments. So no record is written twice, and the first start after an upgrade takes no longer than others.
 //!
 //! | step | a crash after it leaves |
@@ -30,12 +30,27 @@ pub struct Format {
     pub upgrade: fn(u64, Bytes) -> Bytes,
 }
 
-/// The formats that this build reads, oldest first. It writes the last one.
-pub const FORMATS: &[Format] = &[Format { version: FORMAT_VERSION, upgrade: |_, record| record }];
+/// The format of a log that may need the segments before its last base. Its records and segments are those of the format before, so a log
+/// gets it only with [`Log::compact_ahead`].
+pub(super) const AHEAD_FORMAT: u32 = FORMAT_VERSION + 1;
 
-/// The number of the format for new segments.
+/// The formats that this build reads, oldest first.
+pub const FORMATS: &[Format] = &[
+    Format { version: FORMAT_VERSION, upgrade: |_, record| record },
+    Format { version: AHEAD_FORMAT, upgrade: |_, record| record },
+];
+
+/// The number of the latest format.
 pub(super) fn newest(formats: &[Format]) -> u32 {
     formats.last().expect("a build reads some format").version
+}
+
+/// The number of the format for new logs and new segments.
+pub(super) fn initial(formats: &[Format]) -> u32 {
+    match newest(formats) {
+        AHEAD_FORMAT => FORMAT_VERSION,
+        newest => newest,
+    }
 }
 
 /// Converts a record from format `from` to the newest one.
@@ -46,15 +61,23 @@ pub(super) fn upgraded(formats: &[Format], from: u32, stream: u64, record: Bytes
 
 impl Log {
     /// Ensures that new records go into segments of the newest format. `last` is the format of the last segment.
-    pub(super) fn migrate(&mut self, found: FolderIdentity, last: u32) -> Result<(), OpenError> {
-        let format = newest(self.options.formats);
-        if found.format < format {
-            tracing::info!("the log in {} goes on in format {format}; it had {}", self.disk.display(), found.format);
-            FolderIdentity { format, ..found }.write(&*self.disk)?;
-        }
+    pub(super) fn migrate(&mut self, last: u32) -> Result<(), OpenError> {
+        let format = initial(self.options.formats);
+        self.raise_format(format).map_err(|source| io_error(&*self.disk, "write the identity file", source))?;
         if last < format {
             let begun = self.roll(false, SECTOR_BYTES);
             begun.map_err(|error: WalError| io_error(&*self.disk, "begin a segment", std::io::Error::other(error)))?;
+        }
+        Ok(())
+    }
+
+    /// Makes releases that do not know `format` refuse the log.
+    pub(super) fn raise_format(&mut self, format: u32) -> std::io::Result<()> {
+        let had = self.identity.format;
+        if had < format {
+            tracing::debug!("the log in {} goes on in format {format}; it had {had}", self.disk.display());
+            FolderIdentity { format, ..self.identity.clone() }.replace_file(&*self.disk)?;
+            self.identity.format = format;
         }
         Ok(())
     }

@@ -67,7 +67,7 @@ pub struct Options {
     pub prepare_ahead: bool,
     /// The number of a new folder. `None`: a random one.
     pub folder: Option<u64>,
-    /// The formats that the log may have, oldest first. New segments have the last one.
+    /// The formats that the log may have, oldest first.
     pub formats: &'static [Format],
 }
 

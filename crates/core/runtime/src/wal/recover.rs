@@ -1,5 +1,8 @@
 //! Recovery: reads a log back, and tells a torn end from damage.
 //!
+//! It starts at the last base whose cut has begun; see [`super::log`]. If the very file before a base ahead is lost, that looks like a cut.
+//! The member then finds its store behind its log, as after the loss of a checkpoint.
+//!
 //! Batches are read in order, up to the first one that does not pass its checks. That batch may be part of a *torn end*: a crash
 //! interrupted its write, and nobody was told that its records are durable. Recovery cuts a torn end off. Or the batch is *damaged*: it was
 //! synced, and the disk returns other bytes. Recovery refuses such a log. Each of these tests shows damage:
@@ -17,7 +20,7 @@
 //! al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018.
 
 use std::io;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, RangeInclusive};
 
 use super::disk::Disk;
 use super::error::{Damage, OpenError, segment_name, segment_number};
@@ -26,6 +29,7 @@ use super::format::{
     looks_torn,
 };
 use super::identity::io_error;
+use super::migration::AHEAD_FORMAT;
 use super::next_segment::PREPARE_BYTES;
 
 /// An item of the log that a walk visits.
@@ -60,9 +64,9 @@ pub struct WalkEnd {
     pub previous_checksum: u32,
     /// The sequence number of the next record.
     pub next_sequence: u64,
-    /// The generation of the segments.
+    /// The generation of the last segment.
     pub generation: u64,
-    /// The segments that were read, in order: number, and length of the file in bytes.
+    /// The segments that were read, in order: number, and length in bytes. That is the file's, unless a base follows.
     pub segments: Vec<(u64, u64)>,
     /// The torn end, if there is one.
     pub torn: Option<Torn>,
@@ -102,36 +106,59 @@ impl<'d> Segments<'d> {
         Ok(Self { disk, folder, numbers })
     }
 
-    /// The segment at which recovery starts: the newest one with a complete base.
-    pub fn base(&self) -> Result<u64, OpenError> {
+    /// The segments of the first and the last base that a walk passes, in a log of `format`. The last is the newest one that was completed.
+    pub fn bases(&self, format: u32) -> Result<RangeInclusive<u64>, OpenError> {
         let mut bases = Vec::new();
-        for &number in self.numbers.iter().rev() {
+        for &number in &self.numbers {
             if self.head(number)?.is_some_and(|head| head.is_base) {
                 bases.push(number);
             }
         }
-        let Some((&oldest, newer)) = bases.split_last() else {
+        // Older segments are removed only when a base is complete. So the oldest base must be complete, and the walk will report damage if
+        // it is not.
+        while let [_, .., newest] = bases[..]
+            && !self.was_completed(newest)?
+        {
+            bases.pop(); // a crash interrupted this compaction, so the segments that it would have replaced still exist
+        }
+        let Some(&last) = bases.last() else {
             let first = WalPosition { segment: self.numbers.first().copied().unwrap_or(1), offset: 0 };
             return Err(Damage::at(first, "no segment with a compacted start is there").into());
         };
-        for &number in newer {
-            let walked = self.walk(number, &mut |seen| match seen {
-                Item::Batch(_, head) if head.kind == BatchKind::BaseEnd => ControlFlow::Break(()),
-                _ => ControlFlow::Continue(()),
-            });
-            match walked {
-                Err(WalkError::Stopped) => return Ok(number),
-                Err(WalkError::Failed(error @ OpenError::Io { .. })) => return Err(error),
-                _ => {} // a crash interrupted this compaction, so the segments that it would have replaced still exist
-            }
+        let mut first = last;
+        while format >= AHEAD_FORMAT && first > 0 && self.numbers.binary_search(&(first - 1)).is_ok() {
+            first -= 1; // the walk reports damage if this ends at no base
         }
-        // Older segments are removed only when a base is complete. So the oldest base must be complete, and the walk will report damage if
-        // it is not.
-        Ok(oldest)
+        Ok(first..=last)
     }
 
-    /// Visits all items from segment `from`, which must begin a generation, up to the end of the log.
-    pub fn walk(&self, from: u64, visit: &mut dyn FnMut(Item<'_>) -> ControlFlow<()>) -> Result<WalkEnd, WalkError> {
+    /// Whether the base in segment `number` was written to its end. It may be damaged: then records that follow it show that.
+    fn was_completed(&self, number: u64) -> Result<bool, OpenError> {
+        let walked = self.walk(&(number..=number), &mut |seen| match seen {
+            Item::Batch(_, head) if head.kind == BatchKind::BaseEnd => ControlFlow::Break(()),
+            _ => ControlFlow::Continue(()),
+        });
+        match walked {
+            Err(WalkError::Stopped) => return Ok(true),
+            Err(WalkError::Failed(error @ OpenError::Io { .. })) => return Err(error),
+            _ => {}
+        }
+        for &segment in self.numbers.iter().filter(|&&later| later >= number) {
+            let (bytes, _) = self.read(segment)?;
+            if self.heads_in(&bytes, WalPosition { segment, offset: 0 }).any(|head| head.kind == BatchKind::Records) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Visits all items from the first of `bases` up to the end of the log, without the records of later bases.
+    pub fn walk(
+        &self,
+        bases: &RangeInclusive<u64>,
+        visit: &mut dyn FnMut(Item<'_>) -> ControlFlow<()>,
+    ) -> Result<WalkEnd, WalkError> {
+        let from = *bases.start();
         let mut number = from;
         let (mut bytes, mut file_bytes) = self.read(number)?;
         let Some(mut head) = SegmentHead::decode(&bytes) else {
@@ -144,7 +171,7 @@ impl<'d> Segments<'d> {
             generation: head.generation,
             ..WalkEnd::default()
         };
-        let mut base_index = Some(0);
+        let (mut base_index, first_generation) = (Some(0), head.generation);
         loop {
             self.check_head(&head, number, number == from, file_bytes, &walked)?;
             visit_or_stop(visit(Item::Segment(&head)))?;
@@ -155,9 +182,11 @@ impl<'d> Segments<'d> {
                     BatchAt::Batch(batch, checksum, body) => {
                         let place = walked.end;
                         visit_or_stop(visit(Item::Batch(place, &batch)))?;
-                        for record in Records::new(self.folder, place, &batch, body) {
-                            let record = record.expect("`batch_at` has checked all records of the batch");
-                            visit_or_stop(visit(Item::Record(record)))?;
+                        if batch.kind == BatchKind::Records || walked.generation == first_generation {
+                            for record in Records::new(self.folder, place, &batch, body) {
+                                let record = record.expect("`batch_at` has checked all records of the batch");
+                                visit_or_stop(visit(Item::Record(record)))?;
+                            }
                         }
                         walked.end.offset += batch.disk_bytes();
                         walked.next_batch += 1;
@@ -180,8 +209,15 @@ impl<'d> Segments<'d> {
                     let damage = bad.map_or_else(|| Damage::at(walked.end, "a synced batch is gone"), |(bad, _)| bad);
                     return Err(damage.into());
                 }
-                Some(next) if next.is_base && base_index.is_none() => return Ok(walked), // the start of an interrupted compaction
                 Some(next) => {
+                    if next.is_base && base_index.is_none() {
+                        if number >= *bases.end() {
+                            return Ok(walked); // the start of an interrupted compaction
+                        }
+                        (base_index, walked.previous_checksum) = (Some(0), 0);
+                        walked.generation += 1;
+                        walked.segments.last_mut().expect("it has just been read").1 = walked.end.offset;
+                    }
                     number += 1;
                     (bytes, file_bytes) = self.read(number)?;
                     head = next;
@@ -189,6 +225,10 @@ impl<'d> Segments<'d> {
                 None if base_index.is_some() => {
                     let ends_early = || Damage::at(walked.end, "the compacted start of the log ends early");
                     return Err(bad.map_or_else(ends_early, |(damage, _)| damage).into());
+                }
+                None if number < *bases.end() => {
+                    let gap = WalPosition { segment: number + 1, offset: 0 };
+                    return Err(Damage::at(gap, "the segment's head").into());
                 }
                 None => {
                     walked.torn = self.torn_end(&bytes, walked.end, bad)?;
@@ -288,14 +328,15 @@ impl<'d> Segments<'d> {
 
     /// The last place that any intact batch head in `bytes` calls synced.
     fn last_synced(&self, bytes: &[u8], start: WalPosition) -> WalPosition {
-        let mut furthest = WalPosition::default();
-        for (index, sector) in bytes.chunks_exact(SECTOR_BYTES).enumerate() {
+        self.heads_in(bytes, start).map(|head| head.synced).max().unwrap_or_default()
+    }
+
+    /// All intact batch heads in `bytes`, whether or not they follow each other.
+    fn heads_in(&self, bytes: &[u8], start: WalPosition) -> impl Iterator<Item = BatchHead> {
+        bytes.chunks_exact(SECTOR_BYTES).enumerate().filter_map(move |(index, sector)| {
             let place = WalPosition { offset: start.offset + (index * SECTOR_BYTES) as u64, ..start };
-            if let Some((head, _)) = BatchHead::decode(sector, self.folder, place) {
-                furthest = furthest.max(head.synced);
-            }
-        }
-        furthest
+            Some(BatchHead::decode(sector, self.folder, place)?.0)
+        })
     }
 
     /// The head of segment `number`. `None` if there is no such segment, or if it has no head.
@@ -341,10 +382,11 @@ enum BatchAt<'b> {
 
 /// Overwrites the torn end that a crash left with zeros, and removes segments that do not belong to the chain.
 /// It removes segments behind the end from the newest to the oldest, so that another crash leaves no gap.
-pub(super) fn repair(disk: &dyn Disk, segments: &Segments<'_>, base: u64, walked: &WalkEnd) -> io::Result<()> {
+pub(super) fn repair(disk: &dyn Disk, segments: &Segments<'_>, walked: &WalkEnd) -> io::Result<()> {
     let behind = segments.numbers.iter().rev().filter(|&&number| number > walked.end.segment);
-    let before = segments.numbers.iter().filter(|&&number| number < base);
+    let before = segments.numbers.iter().filter(|&&number| number < walked.segments[0].0);
     for &number in behind.chain(before) {
+        disk.sync_names()?; // the gap that made it obsolete must be durable first
         disk.remove(&segment_name(number))?;
         disk.sync_names()?;
     }

@@ -1,6 +1,6 @@
 //! The encoding of users and roles. Tags are on disks and on the wire, so a tag is never reused.
 
-use quorate_model::{DecodeError, Reader, Wire, wire_enum, wire_struct};
+use quorate_model::{DecodeError, Reader, Wire, Writer, wire_enum, wire_struct};
 
 use super::{Access, Change, Grant, KeyRange, Resource, Role, Secret, Status, Table, User, Verb};
 
@@ -14,7 +14,7 @@ wire_struct!(Grant { resource, pattern, verb });
 const HAS_SERIAL: u8 = 2;
 
 impl Wire for User {
-    fn encode(&self, out: &mut alloc::vec::Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         if self.serial != 0 {
             out.push(HAS_SERIAL);
             self.serial.encode(out);

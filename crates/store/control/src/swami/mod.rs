@@ -99,11 +99,10 @@ pub use system::{
 pub use voters::{Voters, next_voters};
 
 use alloc::boxed::Box;
-use alloc::vec::Vec;
 use core::time::Duration;
 
 use quorate_model::time::DRIFT_PER_MILLION;
-use quorate_model::{Context, DecodeError, Event, NodeId, Process, Reader, Wire, wire_struct};
+use quorate_model::{Context, DecodeError, Event, NodeId, Process, Reader, Wire, Writer, wire_struct};
 
 use quorate_protocols::chain::membership;
 use quorate_protocols::contains;
@@ -263,7 +262,7 @@ const LOG: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
 impl Wire for Message {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         match self {
             Self::Log(message) => {
                 out.push(LOG);

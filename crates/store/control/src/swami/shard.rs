@@ -20,7 +20,7 @@ use alloc::vec::Vec;
 use core::num::NonZeroU32;
 
 use quorate_model::hash::Shard;
-use quorate_model::{DecodeError, Reader, Wire, wire_struct};
+use quorate_model::{DecodeError, Reader, Wire, Writer, wire_struct};
 
 use super::keyspaces::{Keyspace, NewKeyspace};
 use super::refusal::Refusal;
@@ -149,7 +149,7 @@ impl State {
 }
 
 impl Wire for ReshardStep {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         let (tag, number) = match self {
             Self::Wish(count) => (1, count.get().into()),
             Self::Claim => (2, 0),

@@ -2,9 +2,8 @@
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
-use quorate_model::{DecodeError, Feature, Reader, Wire, wire_enum, wire_struct};
+use quorate_model::{DecodeError, Feature, Reader, Wire, Writer, wire_enum, wire_struct};
 
 use super::members::Roster;
 use super::picture::Picture;
@@ -28,7 +27,7 @@ wire_struct!(Founded { wanted_len, members });
 const WITH_LEVEL: u64 = u64::MAX;
 
 impl Wire for State {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         if Feature::StoredLevels.is_on(self.level) {
             WITH_LEVEL.encode(out);
             self.level.encode(out);

@@ -24,7 +24,7 @@ use http_body::Frame;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::Incoming;
-use quorate_model::{Wire, wire_enum};
+use quorate_model::{Wire, Writer, wire_enum};
 
 use super::AnswerStream;
 use crate::error::Error;
@@ -72,7 +72,7 @@ impl<T: Wire> Wire for WireResult<T> {
 /// Encodes a message, with its length before it.
 pub fn encode_message(message: &impl Wire) -> Bytes {
     let mut bytes = vec![0; 4];
-    message.encode(&mut bytes);
+    Writer::onto(&mut bytes, |out| message.encode(out));
     let length = u32::try_from(bytes.len() - 4).expect("what a node holds at once is less than 4 GiB");
     bytes[..4].copy_from_slice(&length.to_le_bytes());
     bytes.into()

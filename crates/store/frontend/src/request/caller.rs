@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use bytes::Bytes;
 use http::HeaderMap;
 use quorate_control::auth::Secret;
-use quorate_model::{DecodeError, Reader, Wire};
+use quorate_model::{DecodeError, Reader, Wire, Writer};
 
 /// A client's connection. The server adds it to each HTTP request as an extension, which no client can forge.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -144,7 +144,7 @@ fn parts_of(author: &str) -> (&str, u64) {
 
 /// Credentials never travel: only nodes send encoded calls, and they have checked them.
 impl Wire for Caller {
-    fn encode(&self, _: &mut Vec<u8>) {}
+    fn encode(&self, _: &mut Writer) {}
 
     fn decode(_: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self::NODE)

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::iter::{Chain, Flatten, Once, once};
 
 use quorate_kv::{Event, Span};
-use quorate_model::{DecodeError, Reader, Wire};
+use quorate_model::{DecodeError, Reader, Wire, Writer};
 use tokio::runtime::Handle;
 
 use crate::limits::offload_message;
@@ -120,7 +120,7 @@ impl IntoIterator for Events {
 
 /// The same bytes as those of a `Vec`.
 impl Wire for Events {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         (self.len() as u64).encode(out);
         self.iter().for_each(|event| event.encode(out));
     }

@@ -6,7 +6,7 @@ use futures_util::stream::BoxStream;
 use quorate_kv::lock::Place;
 use quorate_kv::share::Page;
 use quorate_kv::{Alarm, Answer, Done, Event, Found, KeyValue, LeaseId, OpDone, Revision, TxnDone};
-use quorate_model::{DecodeError, Reader, Wire, wire_enum, wire_struct};
+use quorate_model::{DecodeError, Reader, Wire, Writer, wire_enum, wire_struct};
 use quorate_node::keyspace::LeaseTime;
 
 use super::browse::{History, Names};
@@ -233,7 +233,7 @@ wire_enum! { Reply, "reply",
 wire_enum! { RangeReply, "reply to a range", 1 => Whole(whole), 2 => Streamed(streamed), }
 
 impl Wire for StreamedRange {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         self.outline.encode(out);
     }
 
@@ -243,7 +243,7 @@ impl Wire for StreamedRange {
 }
 
 impl Wire for WholeRange {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         self.revision.encode(out);
         self.found.encode(out);
     }
@@ -254,7 +254,7 @@ impl Wire for WholeRange {
 }
 
 impl Wire for TxnReply {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         self.revision.encode(out);
         self.done.encode(out);
     }

@@ -1,7 +1,7 @@
 //! The requests and the answers of a watch stream.
 
 use quorate_kv::{Revision, Span};
-use quorate_model::{DecodeError, Reader, Wire, wire_enum, wire_struct};
+use quorate_model::{DecodeError, Reader, Wire, Writer, wire_enum, wire_struct};
 
 use super::events::Events;
 use crate::error::Error;
@@ -118,7 +118,7 @@ wire_enum! { WatchRequest, "request of a watch", 1 => Create(spec), 2 => Cancel(
 
 /// The last two flags share a byte. Without `skips_inner` that byte is the boolean `splits`, as nodes below feature level 8 read it.
 impl Wire for WatchSpec {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         self.span.encode(out);
         self.start.encode(out);
         self.watch_id.encode(out);

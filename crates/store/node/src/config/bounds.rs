@@ -36,7 +36,7 @@ pub struct Bounds {
     #[schemars(with = "quorate_schema::Quantity")]
     pub log_bytes: u64,
     /// Growth of the log after which the store is written to disk at the latest; at most three eighths of `log_bytes`; a quarter of it for
-    /// the keyspaces of workflows. The log is cut then, under heavy writes up to four times later. Default: 33554432 (32 MiB).
+    /// the keyspaces of workflows. The log is cut then. Default: 33554432 (32 MiB).
     #[serde(deserialize_with = "quorate_timing::size::in_bytes")]
     #[schemars(with = "quorate_schema::Quantity")]
     pub checkpoint_bytes: u64,

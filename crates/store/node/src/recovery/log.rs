@@ -100,7 +100,7 @@ pub fn write(folder: &Path, identity: &Identity, processes: &Processes) -> anyho
     let records = processes.iter().flat_map(|(pid, role)| role.compact().map(|record| (stream_of(*pid), record)));
     for (stream, record) in records {
         buffer.put(stream, |out| record.encode(out));
-        if buffer.bytes.len() >= WRITE_BYTES {
+        if buffer.bytes() >= WRITE_BYTES {
             log.write(&mut buffer)?;
         }
     }

@@ -97,7 +97,7 @@ impl<M: Machine> Node<M> {
         }
         self.retention.earlier.take_if(|earlier| earlier.last() + 1 != first);
         let earlier = self.retention.earlier.get_or_insert_with(|| Log::new(first - 1));
-        earlier.extend(first, &entries[..covered_len.min(entries.len())], M::weight);
+        earlier.extend(first, &entries[..covered_len.min(entries.len())].into(), M::weight);
         earlier.forget(earlier.base_within(self.options.kept_weight_max.max(self.options.absent_weight_max)));
     }
 

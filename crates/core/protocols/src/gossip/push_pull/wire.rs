@@ -1,10 +1,8 @@
 //! The bytes of messages between nodes and of records. Tags are on disks and on the wire, so no tag is ever used again for something
 //! else. Messages that never leave a node have no bytes.
 
-use alloc::vec::Vec;
-
 use quorate_model::time::HybridTime;
-use quorate_model::{DecodeError, Reader, Wire, decode_count, wire_enum, wire_struct};
+use quorate_model::{DecodeError, Reader, Wire, Writer, decode_count, wire_enum, wire_struct};
 
 use super::Stamp;
 use super::message::{Entry, Offer, PeerMessage, Progress, Received, Record, Round, Sum};
@@ -19,7 +17,7 @@ wire_struct!(Entry<K, V> { key, value, stamp });
 
 /// Always 8 bytes: all numbers are equally likely.
 impl Wire for Sum {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Writer) {
         out.extend_from_slice(&self.0.to_le_bytes());
     }
 

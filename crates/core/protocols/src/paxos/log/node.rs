@@ -25,6 +25,7 @@ mod vote;
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use quorate_model::{Context, Event, Machine, NodeId, Pid, Process, Wire};
@@ -383,6 +384,28 @@ impl<M: Machine> Node<M> {
         &self.options
     }
 
+    /// The shortest log for a machine whose own storage is durable up to `stored`.
+    fn records_beside(&self, stored: Option<u64>) -> impl Iterator<Item = Record<M>> {
+        let ballot = self.acceptor.promised();
+        let base = match stored {
+            Some(index) => Base { index, members: self.replica.members.clone(), ballot, state: None },
+            None => self.replica.base(ballot),
+        };
+        let marks = self.marks(base.index, self.acceptor.marked());
+        let mut from = base.index;
+        let votes = core::iter::from_fn(move || {
+            let (first, vote) = self.acceptor.after(from).next()?;
+            let run = self.acceptor.after(first).take_while(|(_, other)| other.ballot == vote.ballot);
+            let last = run.last().map_or(first, |(slot, _)| slot);
+            let items = self.acceptor.batch_after(first - 1, last, self.options.batch_weight_max, Self::weight);
+            from = first + items.len() as u64 - 1;
+            Some(Record::Voted { ballot: vote.ballot, first, items })
+        });
+        let recalled = self.acceptor.remembers().then(Self::nothing_to_recall);
+        let term = Some(self.terms.recorded).filter(|term| *term > Duration::ZERO).map(Record::Term);
+        [Record::Base(Box::new(base))].into_iter().chain(term).chain(recalled).chain(votes).chain(marks)
+    }
+
     /// Starts to write the applied state to the machine's own storage, and forgets slots that the previous checkpoint covers.
     ///
     /// A leader may apply a slot before its own vote is on disk. If the checkpoint reaches the disk first, it is as good as the vote: the
@@ -444,23 +467,15 @@ impl<M: Machine> Process for Node<M> {
     }
 
     fn compact(&self) -> impl Iterator<Item = Record<M>> {
-        let ballot = self.acceptor.promised();
-        let base = match self.replica.machine.stored() {
-            Some(index) => Base { index, members: self.replica.members.clone(), ballot, state: None },
-            None => self.replica.base(ballot),
-        };
-        let marks = self.marks(base.index, self.acceptor.marked());
-        let mut from = base.index;
-        let votes = core::iter::from_fn(move || {
-            let (first, vote) = self.acceptor.after(from).next()?;
-            let run = self.acceptor.after(first).take_while(|(_, other)| other.ballot == vote.ballot);
-            let last = run.last().map_or(first, |(slot, _)| slot);
-            let items = self.acceptor.batch_after(first - 1, last, self.options.batch_weight_max, Self::weight);
-            from = first + items.len() as u64 - 1;
-            Some(Record::Voted { ballot: vote.ballot, first, items })
-        });
-        let recalled = self.acceptor.remembers().then(Self::nothing_to_recall);
-        let term = Some(self.terms.recorded).filter(|term| *term > Duration::ZERO).map(Record::Term);
-        [Record::Base(Box::new(base))].into_iter().chain(term).chain(recalled).chain(votes).chain(marks)
+        self.records_beside(self.replica.machine.stored())
+    }
+
+    fn stored(&self) -> u64 {
+        self.replica.machine.stored().unwrap_or(0)
+    }
+
+    fn compact_ahead(&self) -> (u64, Vec<Record<M>>) {
+        let stored = self.replica.machine.stored().map(|stored| stored.max(self.replica.applied));
+        (stored.unwrap_or(0), self.records_beside(stored).collect())
     }
 }

@@ -1,8 +1,11 @@
 //! Checkpoints: the log can be cut up to the last checkpoint of the store that is on disk.
+//!
+//! A busy log gets its new base when the checkpoint begins, so that the base repeats only what is not applied yet. The host removes the
+//! records before it when the checkpoint is on disk. Any other log is cut at once, some time after its checkpoint.
 
 use std::time::Duration;
 
-use quorate_model::Instant;
+use quorate_model::{Feature, Instant};
 use quorate_protocols::operation::LocalMessage;
 use quorate_runtime::host::{AdapterContext, Busy};
 
@@ -10,13 +13,6 @@ use super::{Member, Observation, Replica, Role, SMALL_LOG_BYTES};
 
 /// The log is kept for an absent node up to this share of its largest size. That leaves space for the writes until the next checkpoint.
 const KEPT_LOG_SHARE: u64 = 4;
-
-/// A cut waits until the log is so many times as long as what the last one wrote again,
-const CUT_GAIN: u64 = 8;
-/// or as so many checkpoints,
-const UNCUT_CHECKPOINTS_MAX: u64 = 4;
-/// or this share of its largest size.
-const UNCUT_LOG_SHARE: u64 = 8;
 
 /// How long a checkpoint of new members may take before it is ordered again. A busy store skips checkpoints.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -26,8 +22,6 @@ const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct Checkpoints {
     /// The smallest size of the log since the last checkpoint began, in bytes.
     log_bytes_min: u64,
-    /// The size of the log after the last cut.
-    cut_bytes: u64,
     /// The size of the log after the last batch.
     log_bytes: u64,
     /// The index of the last checkpoint at the time when the next one was ordered for a cut. `None` if none was since the last cut.
@@ -44,7 +38,7 @@ impl Checkpoints {
         self.previous_checkpoint = None;
     }
 
-    /// Whether the log may be cut: a checkpoint that was ordered for that is on disk, or the last checkpoint covers the whole
+    /// Whether the log may be cut at once: a checkpoint that was ordered for that is on disk, or the last checkpoint covers the whole
     /// log. But not while the log is kept for an absent node.
     ///
     /// A cut rewrites all entries after the checkpoint, and writes wait for that. After the checkpoint with which a node joined or was
@@ -52,7 +46,7 @@ impl Checkpoints {
     /// tells it what is committed.
     pub fn has_new_checkpoint(&self, replica: &Replica, cx: &AdapterContext<'_, Role>) -> bool {
         let (stored, standing) = (replica.stored(cx), replica.standing(cx));
-        if standing.has_place && keeps_log_for_absent(replica, cx) {
+        if is_kept_for_absent(replica, cx) {
             return false;
         }
         !standing.has_place
@@ -71,16 +65,12 @@ impl Checkpoints {
             return; // the store would find no space either, and the log could not be cut
         }
         let log_bytes = cx.wal().bytes();
-        if log_bytes < self.log_bytes_min {
-            self.log_bytes_min = log_bytes;
-            self.cut_bytes = log_bytes;
-        }
+        self.log_bytes_min = self.log_bytes_min.min(log_bytes);
         let is_joining = replica.member(cx).standing().is_joining;
         if std::mem::replace(&mut self.was_joining, is_joining) && !is_joining {
             // The store may be a copy now, and a checkpoint of the former store does not allow to cut the log. Without this reset, the
             // log of a node that is killed again and again would only grow, and each start would take longer.
             self.log_bytes_min = 0;
-            self.cut_bytes = 0;
             self.previous_checkpoint = None;
         }
         if replica.member(cx).standing().applied <= replica.stored(cx) {
@@ -99,18 +89,11 @@ impl Checkpoints {
             return; // the next batch tries again
         }
         self.log_bytes_min = log_bytes;
-        if is_wanted || log_bytes >= self.uncut_bytes_max(replica, cx) {
+        if is_wanted || is_joining || !Feature::BasesAhead.is_on(replica.member(cx).machine().view().level()) {
             self.previous_checkpoint = Some(replica.stored(cx));
+        } else if !is_kept_for_absent(replica, cx) {
+            cx.compact_ahead();
         }
-    }
-
-    /// The size from which the log is worth a cut. While writes are as fast as the disk, a cut after each checkpoint would write half of
-    /// them again.
-    fn uncut_bytes_max(&self, replica: &Replica, cx: &AdapterContext<'_, Role>) -> u64 {
-        (CUT_GAIN * self.cut_bytes)
-            .min(UNCUT_CHECKPOINTS_MAX * replica.options.bounds.checkpoint_bytes)
-            .min(cx.wal().bytes_max() / UNCUT_LOG_SHARE)
-            .min(replica.options.memory.opened_log_bytes())
     }
 
     /// Orders a checkpoint between those that cut the log, if the writes take too much [memory](crate::memory).
@@ -164,10 +147,10 @@ impl Checkpoints {
 }
 
 /// Whether a node that has left the chain may still need the log. A cut would lose those entries at our next restart.
-fn keeps_log_for_absent(replica: &Replica, cx: &AdapterContext<'_, Role>) -> bool {
+pub(super) fn is_kept_for_absent(replica: &Replica, cx: &AdapterContext<'_, Role>) -> bool {
     let Member::Chain(member) = replica.member(cx) else { return false };
     let bytes_max = member.kept_for_absent().map_or(0, |bytes| bytes as u64);
-    cx.wal().bytes() < bytes_max.min(cx.wal().bytes_max() / KEPT_LOG_SHARE)
+    cx.wal().bytes() < bytes_max.min(cx.wal().bytes_max() / KEPT_LOG_SHARE) && replica.standing(cx).has_place
 }
 
 /// Orders a checkpoint, and lets go of the memory of the writes before it.

@@ -423,6 +423,10 @@ impl HostAdapter<Role> for LogAdapter {
             && (cx.wal().bytes() <= SMALL_LOG_BYTES || self.checkpoints.has_new_checkpoint(&self.replica, cx))
     }
 
+    fn may_cut(&mut self, cx: &mut AdapterContext<'_, Role>) -> bool {
+        !checkpoint::is_kept_for_absent(&self.replica, cx)
+    }
+
     fn compaction_began(&mut self, cx: &mut AdapterContext<'_, Role>) {
         self.checkpoints.on_cut();
         self.lull.on_cut();
