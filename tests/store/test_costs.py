@@ -24,7 +24,7 @@ CALLS = {
 BUDGETS = {
     "Put": {"system calls": 2.2, "allocations": 36, "copied bytes": 51_000},
     "Range": {"system calls": 1.4, "allocations": 29, "copied bytes": 43_000},
-    "Long put": {"system calls": 7, "allocations": 46, "copied bytes": 165_000},
+    "Long put": {"system calls": 7, "allocations": 46, "copied bytes": 115_000},
 }
 
 
@@ -104,6 +104,24 @@ def test_a_conditional_put_does_not_read_the_long_value_that_it_replaces(binary,
         update = {"compare": [{"key": b64(str(number)), "target": "MOD", "mod_revision": revision}], "success": [{"request_put": {"key": b64(str(number))}}]}
         assert [node.call("kv/txn", **update).get("succeeded") for _ in range(2)] == [True, None]
     assert io_bytes(node, "rchar") - before < 5 * 200_000
+
+
+def test_a_put_searches_no_file_for_a_key_that_was_written_since_the_start(binary, folder):
+    [node] = Cluster(binary, folder, 1, settings="[bounds]\ncache_bytes = 65536\ncheckpoint_bytes = 1048576").up()
+
+    def put(numbers):
+        node.call("kv/txn", success=[{"request_put": {"key": b64(f"{number:05}"), "value": b64(VALUE)}} for number in numbers])
+
+    def reads_nothing(first):
+        before = io_bytes(node, "rchar")
+        put(range(first, 2_000, 20))
+        return io_bytes(node, "rchar") - before < 20_000
+
+    for first in range(0, 10_000, 100):
+        put(range(first, first + 100))
+    until("a checkpoint has the first keys", lambda: node.metric("quorate_store_checkpoint_index") > 50)
+    until("the node says what it keeps", lambda: 2_000 * 15 < node.metric("quorate_memory_heads_bytes") < 10_000 * 40)
+    assert any(reads_nothing(first) for first in range(20))  # a merge, which reads too, may run beside some
 
 
 def test_a_long_value_is_written_once_to_the_log_and_once_to_the_store(binary, folder):

@@ -2,8 +2,9 @@
 //!
 //! | part | share | beyond it |
 //! |------|-------|-----------|
-//! | writes since the last checkpoint, in the log and in the store | a half | the keyspaces with most of them make a checkpoint |
-//! | those of checkpoints that are being written | a quarter is left for them | |
+//! | writes since the last checkpoint, in the log and in the store | three eighths | the keyspaces with most of them make a checkpoint |
+//! | those of checkpoints that are being written | half as much is left for them | |
+//! | what puts need to know of the keys of large stores | three sixteenths | a put searches the files |
 //! | blocks that were read, and the present keys of small stores | an eighth | the cache drops the least used |
 //! | entries that are kept for members that fall behind | an eighth, in equal parts | such a member gets a snapshot |
 //!
@@ -46,7 +47,8 @@ pub struct MemoryBudget {
 impl MemoryBudget {
     pub(crate) fn of(bounds: &Bounds) -> Arc<Self> {
         let bytes = bounds.memory_bytes.unwrap_or_else(|| default_bytes(process_bytes_max()));
-        let store_options = StoreOptions::with_cache(bounds.cache_bytes.unwrap_or(bytes / 8));
+        let store_options =
+            StoreOptions::with_cache(bounds.cache_bytes.unwrap_or(bytes / 8)).with_heads(bytes / 16 * 3);
         let growth_bytes_min = GROWTH_BYTES_MIN.max(bounds.checkpoint_bytes / 3);
         Arc::new(Self { bytes, growth_bytes_min, store_options, grown_bytes: 0.into(), share_count: 0.into() })
     }
@@ -63,6 +65,12 @@ impl MemoryBudget {
             "quorate_memory_cache_bytes",
             "What the cache of all stores holds.",
             self.store_options.cached_bytes(),
+        );
+        let heads = self.store_options.head_bytes();
+        page.gauge(
+            "quorate_memory_heads_bytes",
+            "What is kept of the keys of large stores, so that puts need not search for them.",
+            heads,
         );
         let writes = BYTES_PER_LOG_BYTE * self.grown_bytes.load(Ordering::Relaxed);
         page.gauge("quorate_memory_writes_bytes", "About what the writes since the last checkpoints take. A keyspace that starts or wakes counts its whole log.", writes);
@@ -92,7 +100,7 @@ impl MemoryShare {
 
     /// Whether the node has too many writes in memory, and this keyspace more than an equal part of what is allowed.
     pub(crate) fn is_exceeded(&self) -> bool {
-        let all_max = self.budget.bytes / 2 / BYTES_PER_LOG_BYTE;
+        let all_max = self.budget.bytes / 8 * 3 / BYTES_PER_LOG_BYTE;
         self.budget.grown_bytes.load(Ordering::Relaxed) > all_max && self.grown_bytes > self.part_of(all_max)
     }
 
@@ -104,11 +112,6 @@ impl MemoryShare {
     /// How many bytes of applied entries the keyspace may keep.
     pub(crate) fn kept_bytes(&self) -> usize {
         self.part_of(self.budget.bytes / 8).min(NodeOptions::default().kept_weight_max as u64) as usize
-    }
-
-    /// How long a log the keyspace can afford to open, which takes twice that in memory.
-    pub(crate) fn opened_log_bytes(&self) -> u64 {
-        self.part_of(self.budget.bytes / 4)
     }
 
     /// How many bytes all chains together may keep beyond the budget, while nodes that have left may return.
@@ -166,7 +169,7 @@ mod tests {
     fn keyspaces_borrow_from_each_other_and_the_largest_gives_way() {
         let budget = MemoryBudget::of(&Bounds { memory_bytes: Some(64 << 20), ..Bounds::default() });
         let (mut large, mut small) = (budget.share(), budget.share());
-        large.on_growth(7 << 20);
+        large.on_growth(5 << 20);
         assert!(!large.is_exceeded());
         small.on_growth(2 << 20);
         assert_eq!((large.is_exceeded(), small.is_exceeded(), large.kept_bytes()), (true, false, 4 << 20));

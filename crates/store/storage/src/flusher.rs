@@ -9,19 +9,20 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use fjall::{AbstractTree as _, Database, Keyspace};
-use quorate_kv::Overlay;
+use quorate_kv::{Head, Overlay};
 use quorate_model::codec::Wire;
 
 use super::disk_space::{DiskSpace, POLL_INTERVAL};
 use super::early_sync::EarlySync;
 use super::engine_snapshot::{EngineSnapshot, entry_bounds, entry_key};
 use super::generations::Generations;
+use super::heads::Heads;
 use super::long_values::{Cleaner, Stored, ValueFiles, Writer};
 use super::merge::{BoxedSource, Change, End, Merge, changes_of};
 use super::prefetch::Coldness;
-use super::resident::Allowance;
+use super::resident::Resident;
 use super::side_thread::SideThread;
-use super::{MARKER_KEY, StoreError, engine_error};
+use super::{MARKER_KEY, StoreError, StoreOptions, engine_error};
 use quorate_metrics::Histogram;
 use quorate_runtime::background::{Priority, lower_priority};
 
@@ -42,6 +43,8 @@ pub(super) struct Layer {
     pub(super) marker: Option<Marker>,
     /// The time in which the changes were made.
     pub(super) collected_in: Duration,
+    /// Whether the table is too large for its present versions to be resident.
+    pub(super) wants_heads: bool,
 }
 
 /// The marker of a checkpoint: the index in the log up to which the table has all changes, and state of the log's member that is stored
@@ -60,6 +63,8 @@ pub(super) struct StoredTable {
     published: Mutex<Published>,
     pub(super) coldness: Arc<Coldness>,
     cleaner: Mutex<Cleaner>,
+    /// From the first checkpoint that wants them.
+    pub(super) heads: OnceLock<Heads>,
 }
 
 /// The last durable checkpoint of a table.
@@ -90,6 +95,7 @@ impl StoredTable {
             published: Mutex::new(published),
             coldness: Arc::default(),
             cleaner: Mutex::default(),
+            heads: OnceLock::new(),
         }
     }
 
@@ -127,7 +133,7 @@ pub(super) struct Shared {
     /// How many runs waited to be merged when the last run was added.
     pub(super) run_count: AtomicU64,
     pub(super) disk_space: Arc<DiskSpace>,
-    pub(super) allowance: Arc<Allowance>,
+    pub(super) options: StoreOptions,
     /// The thread that merges a table to free space.
     pub(super) reclaiming: SideThread,
     /// The thread that keeps the levels of a table in proportion.
@@ -152,7 +158,7 @@ impl Flusher {
         database: Database,
         folder: Arc<str>,
         disk_space: Arc<DiskSpace>,
-        allowance: Arc<Allowance>,
+        options: StoreOptions,
     ) -> Self {
         let shared = Arc::new(Shared {
             database,
@@ -166,7 +172,7 @@ impl Flusher {
             commit_time: Histogram::default(),
             run_count: AtomicU64::new(0),
             disk_space,
-            allowance,
+            options,
             reclaiming: SideThread::default(),
             balancing: SideThread::default(),
             reclaimed: AtomicU64::new(0),
@@ -336,6 +342,7 @@ impl Shared {
         let may_separate = self.may_separate.load(Ordering::Relaxed);
         let writer = Writer::new(keyspace.path(), before.values(), &cleaner.files, may_separate);
         let values = self.write_run(keyspace, layers, moved.unwrap_or_default(), &before, writer)?;
+        layers.iter().for_each(|layer| self.note_heads(stored, layer));
         let has_obsolete = before.values().give_way_to(&values);
         let is_cleaning = cleaner.review(&values, keyspace.disk_space()) && has_room;
         // The engine drops old versions of the table only when it merges, and these versions keep obsolete files. So this drops them.
@@ -353,6 +360,16 @@ impl Shared {
         self.reclaim_if_due(keyspace);
         self.check_merges()?;
         Ok(true)
+    }
+
+    fn note_heads(&self, stored: &StoredTable, layer: &Layer) {
+        if layer.wants_heads {
+            stored.heads.get_or_init(|| Heads::new(Arc::clone(&self.options.heads)));
+        }
+        let Some(heads) = stored.heads.get() else { return };
+        for (key, value) in layer.changes.range(Resident::FROM, Some(Resident::END)) {
+            heads.note(&key, value.as_ref().and_then(Head::of_record).as_ref(), layer.number);
+        }
     }
 
     /// Writes the changes of `layers`, and the `moved` entries that these leave alone, as a durable run on top of `before`.

@@ -12,8 +12,8 @@
 //!
 //! A read looks into the overlay, the layers and the engine, newest first. A clone of a table keeps the state of all three, so it is a
 //! snapshot, whatever is written meanwhile. No read waits for a write of the engine (`engine_snapshot`).
-//! A small table answers most reads from a copy in memory (`resident`), and a large one fetches keys ahead (`prefetch`).
-//! A long value lies apart from its entry (`long_values`).
+//! A small table answers most reads from a copy in memory (`resident`), and a large one keeps what puts need (`heads`) and fetches
+//! other keys ahead (`prefetch`). A long value lies apart from its entry (`long_values`).
 //!
 //! *A crash leaves the last finished checkpoint or the one before it, never a part of one.* (1) Only the `flusher` writes to the engine,
 //! one checkpoint at a time and in order. (2) A checkpoint is one sorted run, whose first key is the marker with the checkpoint's index.
@@ -37,6 +37,7 @@ mod engine_snapshot;
 mod excess_runs;
 mod flusher;
 mod generations;
+mod heads;
 mod keyspace_list;
 mod levels;
 mod long_values;
@@ -131,6 +132,7 @@ pub enum StoreError {
 pub struct StoreOptions {
     cache: Arc<lsm_tree::Cache>,
     allowance: Arc<Allowance>,
+    heads: Arc<Allowance>,
 }
 
 impl StoreOptions {
@@ -140,7 +142,20 @@ impl StoreOptions {
         Self {
             cache: Arc::new(lsm_tree::Cache::with_capacity_bytes(bytes / 3 * 2)),
             allowance: Allowance::of(bytes / 3),
+            heads: Allowance::of(0),
         }
+    }
+
+    /// With so much more for what puts need to know of the present versions of large tables.
+    #[must_use]
+    pub fn with_heads(self, bytes: u64) -> Self {
+        Self { heads: Allowance::of(bytes), ..self }
+    }
+
+    /// How much of that is taken.
+    #[must_use]
+    pub fn head_bytes(&self) -> u64 {
+        self.heads.taken_bytes()
     }
 
     /// How much the cache holds.
@@ -213,7 +228,7 @@ impl Store {
         let opened = quorate_runtime::background::run(open).unwrap_or(Err(fjall::Error::Unrecoverable));
         let database = opened.map_err(|error| engine_error(&folder, &error))?;
         disk_space.set_merge_bytes(database.disk_space().map_err(|error| engine_error(&folder, &error))?);
-        let flusher = Arc::new(Flusher::start(database, folder, disk_space, Arc::clone(&options.allowance)));
+        let flusher = Arc::new(Flusher::start(database, folder, disk_space, options.clone()));
         Ok(Self { flusher, earlier_tree })
     }
 

@@ -4,7 +4,8 @@
 //! reads at once, and a command is known one sync before it is applied. Waking a thread costs more than a read from memory, so keys are
 //! prefetched only while the table is *cold*.
 //!
-//! Rejected: an index of all keys in memory, as etcd has. Memory and the time to start would grow with the store.
+//! Rejected: an index of all keys in memory, as etcd has. Memory and the time to start would grow with the store. [`super::heads`] has those
+//! that were written since the start, as far as they fit.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -15,7 +15,7 @@ const ENTRY_BYTES: usize = 96;
 /// A table leaves this part of its own size free. So the largest one runs out of room first, and the others keep their copies.
 const FREE_PART: u64 = 8;
 
-/// The memory for the resident entries of all tables.
+/// The memory that all tables together have for resident entries, or for [heads](super::heads).
 pub(super) struct Allowance {
     bytes_max: u64,
     taken_bytes: AtomicU64,
@@ -28,6 +28,12 @@ impl Allowance {
 
     pub(super) fn taken_bytes(&self) -> u64 {
         self.taken_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Takes `after` bytes in place of `before`. Returns whether there was room.
+    pub(super) fn exchange(&self, before: u64, after: u64) -> bool {
+        let changed = |taken: u64| Some(taken - before + after).filter(|taken| *taken <= self.bytes_max);
+        self.taken_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, changed).is_ok()
     }
 }
 

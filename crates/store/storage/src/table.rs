@@ -57,7 +57,7 @@ impl DiskTable {
     ) -> Self {
         let snapshot = stored.published().snapshot;
         Self {
-            resident: read_resident(&snapshot, &flusher.shared.allowance),
+            resident: read_resident(&snapshot, &flusher.shared.options.allowance),
             flusher,
             generations,
             generation,
@@ -150,7 +150,7 @@ impl DiskTable {
         let collected_in = self.checkpoint_at.elapsed();
         self.checkpoint_at = Instant::now();
         let changes = std::mem::take(&mut self.overlay);
-        let layer = Arc::new(Layer { number, changes, marker, collected_in });
+        let layer = Arc::new(Layer { number, changes, marker, collected_in, wants_heads: self.resident.is_none() });
         self.layers.push(Arc::clone(&layer));
         self.flusher.flush(Arc::clone(&self.stored), layer);
     }
@@ -169,12 +169,21 @@ impl DiskTable {
         in_memory.map_or_else(|| self.find_checkpointed(key), |value| value.clone().map(Stored::Whole))
     }
 
+    /// The newest change of `key` in a checkpoint that is not in the snapshot.
+    fn layered(&self, key: &[u8]) -> Option<&Option<Bytes>> {
+        self.layers.iter().rev().find_map(|layer| layer.changes.get(key))
+    }
+
+    /// The head of `key`, if the [heads](super::heads) have it.
+    fn kept_head(&self, key: &[u8]) -> Option<Head> {
+        let head = self.stored.heads.get().filter(|_| Resident::covers(key))?.get(key, self.begun)?;
+        (self.overlay.get(key).is_none() && self.layered(key).is_none()).then_some(head)
+    }
+
     /// What `key` had at the last checkpoint.
     fn find_checkpointed(&self, key: &[u8]) -> Option<Stored> {
-        for layer in self.layers.iter().rev() {
-            if let Some(change) = layer.changes.get(key) {
-                return change.clone().map(Stored::Whole);
-            }
+        if let Some(change) = self.layered(key) {
+            return change.clone().map(Stored::Whole);
         }
         if key.len() > KEY_BYTES_MAX {
             return None; // no such key can be inserted
@@ -228,15 +237,16 @@ impl Table for DiskTable {
     }
 
     fn head(&self, key: &[u8]) -> Option<Head> {
-        self.find(key).map(Stored::head)
+        self.kept_head(key).or_else(|| self.find(key).map(Stored::head))
     }
 
     fn is_cold(&self) -> bool {
         self.resident.is_none() && self.stored.coldness.is_cold()
     }
 
-    fn prefetch(&self, key: &[u8], needs_value: impl FnOnce(&Head) -> bool + Send + 'static) {
-        if key.len() > KEY_BYTES_MAX || self.overlay.get(key).is_some() {
+    fn prefetch(&self, key: &[u8], needs_value: impl Fn(&Head) -> bool + Send + 'static) {
+        let is_kept = self.kept_head(key).is_some_and(|head| !needs_value(&head));
+        if is_kept || key.len() > KEY_BYTES_MAX || self.overlay.get(key).is_some() {
             return;
         }
         // A read that waits for a thread keeps no files open.

@@ -45,8 +45,13 @@ fn compare(table: &DiskTable, plain: &Plain, rng: &mut ChaCha8Rng, story: &str) 
     let inside = |(key, _): &(Bytes, Bytes)| *key >= from && *key < end;
     assert!(table.range(&from, Some(&end)).eq(whole().filter(inside)), "{story}: {from:?}..{end:?}");
     assert!(table.range(&from, Some(&end)).rev().eq(whole().rev().filter(inside)), "{story}: {from:?}..{end:?} back");
+    for key in plain.keys() {
+        let (head, value) = (table.head(key).expect("it exists"), &plain[key]);
+        assert!(head.len == value.len() && value.starts_with(&head.start), "{story}: head of {key:?}");
+    }
     for _ in 0..20 {
         let key = key(rng);
+        assert_eq!(table.head(&key).is_some(), plain.contains_key(&key), "{story}: head of {key:?}");
         assert_eq!(table.get(&key), plain.get(&key).cloned(), "{story}: {key:?}");
     }
 }
@@ -57,10 +62,11 @@ fn a_table_equals_a_plain_map_through_checkpoints_snapshots_and_restarts() {
     let mut rng = ChaCha8Rng::seed_from_u64(11);
     let mut plain = Plain::new();
     let mut at_checkpoint: BTreeMap<u64, Plain> = BTreeMap::from([(0, Plain::new())]);
-    let (mut index, mut durable) = (0, 0);
+    let (mut index, mut durable, mut head_bytes) = (0, 0, 0);
     for reopening in 0..12 {
         // The resident entries fit, outgrow their memory, or have none.
         let options = StoreOptions::with_cache([10_000, 64 << 20, 0, 64 << 20][reopening % 4]);
+        let options = options.with_heads([1 << 20, 300, 1 << 20][reopening % 3]);
         let mut table = Store::open(folder.path(), &options).and_then(|store| store.table("main")).expect("it opens");
         let (recovered, beside) = table.recovered().unwrap_or((0, Bytes::new()));
         assert!(recovered == 0 || beside == recovered.to_string());
@@ -72,7 +78,10 @@ fn a_table_equals_a_plain_map_through_checkpoints_snapshots_and_restarts() {
             let story = format!("reopening {reopening}, step {step}");
             match rng.random_range(0..100) {
                 0..60 => {
-                    let (key, value) = (key(&mut rng), Bytes::from(vec![step as u8; rng.random_range(0..300)]));
+                    // Unless it is very short, it is a record, and so has a head.
+                    let mut value = [&[0, 9, 0, 0][..], &[step as u8 % 128; 300]].concat();
+                    value.truncate(rng.random_range(0..300));
+                    let (key, value) = (key(&mut rng), Bytes::from(value));
                     table.insert(key.clone(), value.clone());
                     plain.insert(key, value);
                 }
@@ -103,8 +112,10 @@ fn a_table_equals_a_plain_map_through_checkpoints_snapshots_and_restarts() {
         }
         // Closing the store loses the changes after the last checkpoint, as a crash does.
         durable = table.stored().unwrap_or(0);
+        head_bytes += options.head_bytes();
     }
     assert!(at_checkpoint.len() > 50, "{} checkpoints", at_checkpoint.len());
+    assert!(head_bytes > 0, "no table has kept heads");
     drop(plain);
 }
 
