@@ -31,9 +31,8 @@ impl<'d> Session<'d> {
         if !self.lease.is_usable() {
             return !self.may_be_prepared;
         }
-        let is_finished = !self.may_be_prepared || self.lease.outside_transaction(&ending(gid, outcome)).await.is_ok();
-        let _ = self.lease.reset().await; // or else the connection is closed, which resets the session, too
-        is_finished
+        let ending = self.may_be_prepared.then(|| ending(gid, outcome));
+        self.lease.reset(ending.as_deref()).await.is_ok()
     }
 }
 

@@ -155,20 +155,22 @@ impl Connection {
         self.ask(&request, 2).await.map(drop)
     }
 
-    /// Rolls back, runs a statement that no transaction may contain, and holds the session.
-    pub async fn outside_transaction(&mut self, sql: &str) -> Result<(), Fault> {
-        self.end_transaction(&["ROLLBACK", sql]).await
-    }
-
-    /// Rolls back, and leaves nothing in the session: no advisory lock, setting, role, cursor or value of a sequence.
-    pub async fn reset(&mut self) -> Result<(), Fault> {
+    /// Rolls back, runs `ending`, which no transaction may contain, and then leaves nothing in the session: no advisory lock, setting, role,
+    /// cursor or value of a sequence. Returns the result of `ending`. If the rest fails, the connection is unusable.
+    pub async fn reset(&mut self, ending: Option<&str>) -> Result<(), Fault> {
         let own = self.own_settings();
-        let request = batch(["ROLLBACK", "DISCARD ALL"].into_iter().chain(own.iter().map(String::as_str)))?;
-        let reset = self.ask(&request, 1).await;
-        if reset.is_err() && self.is_usable() {
+        let mut reset = batch(["ROLLBACK", "DISCARD ALL"].into_iter().chain(own.iter().map(String::as_str)))?;
+        let mut ended = Ok(());
+        if let Some(sql) = ending {
+            let mut both = batch(["ROLLBACK", sql, "BEGIN"])?;
+            both.extend_from_slice(&reset.split());
+            ended = self.ask(&both, 1).await.map(drop);
+        }
+        // If the reset was sent above, this only reads its answer. Until then the connection looks usable, so no `await` may come between.
+        if self.ask(&reset, 1).await.is_err() && self.is_usable() {
             self.state = State::Asking; // so that no pool takes it
         }
-        reset.map(drop)
+        ended
     }
 
     /// The statements that restore what the login has set. A pooler passes that on with `SET`, so `RESET ALL` loses it.
