@@ -54,6 +54,14 @@ def test_a_value_is_stored_once_and_a_compaction_frees_its_space(binary, folder)
     assert values_at(node) == [value(number, 5 if number % 10 else 0) for number in range(KEY_COUNT)]
 
 
+def test_values_from_before_a_restart_give_their_space_back_too(binary, folder):
+    [node] = filled(binary, folder, 1)
+    node.restart()
+    node.etcdctl("del", "--prefix", "k")
+    node.call("kv/compaction", revision=node.call("kv/put", key=b64("later"), value="")["header"]["revision"])
+    until("the files are gone", lambda: not files(node), 30)
+
+
 def test_a_damaged_value_is_repaired_from_the_other_nodes(binary, folder):
     node = filled(binary, folder, 3)[2]
     with files(node)[0].open("r+b") as file:

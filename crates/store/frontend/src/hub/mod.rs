@@ -58,7 +58,7 @@ struct HubState {
     /// `None` once its loop has ended, and so is `view`.
     keyspace: Option<Keyspace>,
     /// The newest view whose changes were distributed, or are being distributed now. Every current watcher receives all
-    /// of them.
+    /// of them. `None` until the hub is pumped or opened: a view that is never replaced would keep the store's old files for ever.
     view: Option<View>,
     /// The revision of that view.
     revision: Revision,
@@ -85,11 +85,10 @@ struct HubState {
 impl Hub {
     /// A hub for `keyspace`. If `gossips`, only revisions that the local replica counted are valid here.
     pub(crate) fn new(keyspace: Keyspace, gossips: bool, metrics: Arc<Metrics>) -> Self {
-        let view = keyspace.published();
-        let revision = view.revision();
+        let revision = keyspace.published().revision();
         let state = HubState {
             keyspace: Some(keyspace),
-            view: Some(view),
+            view: None,
             revision,
             fan_out: None,
             newest: revision,
@@ -110,6 +109,7 @@ impl Hub {
     pub(crate) async fn pump(&self) {
         let Ok(keyspace) = self.keyspace() else { return };
         let mut views = keyspace.views();
+        views.mark_changed();
         let mut status_timer = tokio::time::interval(STATUS_INTERVAL);
         status_timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
