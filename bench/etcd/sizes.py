@@ -22,7 +22,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 from common import ROOT, Cluster, new_cluster, say, settle, short, spread, table
 from headline import ETCD_QUOTA, Figures, Load, add_systems, measure, rest, systems
-from rig import b64
+from rig import RefusedError, b64
 
 
 @dataclasses.dataclass(frozen=True)
@@ -85,7 +85,10 @@ def lines_of(row: Row, rounds: dict[str, list[Figures]]) -> list[list[str]]:
 
     lines = []
     for system, figures in rounds.items():
-        ratios = ["" if system == "etcd" else f"{median(system, figure) / median('etcd', figure):.2f}" for figure in ("rate", "cpu_us")]
+        if not figures:
+            lines.append([row.title, system, "a request failed", "", "", "", "", ""])
+            continue
+        ratios = ["" if system == "etcd" or not rounds["etcd"] else f"{median(system, figure) / median('etcd', figure):.2f}" for figure in ("rate", "cpu_us")]
         written = f"{median(system, 'written'):.1f}" if row.load.kind == "put" else ""
         tails = [short(median(system, figure)) for figure in ("p99_ms", "p999_ms")]
         lines.append([row.title, system, spread([one["rate"] for one in figures]), *ratios, *tails, written])
@@ -107,7 +110,10 @@ def main() -> None:
         for number in range(1, args.rounds + 1):
             for system, (kind, binary) in compared.items():
                 print(f"{name}, round {number} of {args.rounds}: {system}", file=sys.stderr, flush=True)
-                rounds[system].append(one_round(kind, binary, ROWS[name], args.seconds))
+                try:
+                    rounds[system].append(one_round(kind, binary, ROWS[name], args.seconds))
+                except RefusedError as error:
+                    print(f"this round does not count: {error}", file=sys.stderr)
         lines += lines_of(ROWS[name], rounds)
     say(table(["load", "system", "a second", "times etcd's", "CPU, times etcd's", "p99, ms", "p99.9, ms", "bytes written for a byte"], lines))
 
