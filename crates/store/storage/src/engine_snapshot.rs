@@ -16,6 +16,7 @@ use lsm_tree::table::filter::standard_bloom;
 use super::flusher::Shared;
 use super::long_values::{SUM_PREFIX, Stored, ValueFiles};
 use super::prefetch::Prefetched;
+use super::slow_release::SlowRelease;
 use super::{ENTRY_PREFIX, KEY_BYTES_MAX};
 
 /// A range of the engine's keys.
@@ -31,8 +32,16 @@ struct Files {
     get: Box<Get>,
     range: Box<Range>,
     values: ValueFiles,
+    /// Dropped after the closures, which may delete files.
+    release: SlowRelease,
     /// Dropped last, so that no other process opens the folder before obsolete files are deleted.
-    _open: Keyspace,
+    keyspace: Keyspace,
+}
+
+impl Drop for Files {
+    fn drop(&mut self) {
+        self.release = SlowRelease::of_outdated(&self.keyspace);
+    }
 }
 
 /// The content of a table at one checkpoint. The default is empty.
@@ -77,7 +86,8 @@ impl EngineSnapshot {
             }
             Ok(None)
         };
-        let files = Files { get: Box::new(get), range: Box::new(range), values, _open: keyspace.clone() };
+        let (release, keyspace) = (SlowRelease::default(), keyspace.clone());
+        let files = Files { get: Box::new(get), range: Box::new(range), values, release, keyspace };
         Ok(Self { files: Some(files), flusher, prefetched: Prefetched::default() })
     }
 

@@ -22,6 +22,7 @@ use super::merge::{BoxedSource, Change, End, Merge, changes_of};
 use super::prefetch::Coldness;
 use super::resident::Resident;
 use super::side_thread::SideThread;
+use super::slow_release::SlowRelease;
 use super::{MARKER_KEY, StoreError, StoreOptions, engine_error};
 use quorate_metrics::Histogram;
 use quorate_runtime::background::{Priority, lower_priority};
@@ -347,7 +348,9 @@ impl Shared {
         let is_cleaning = cleaner.review(&values, keyspace.disk_space()) && has_room;
         // The engine drops old versions of the table only when it merges, and these versions keep obsolete files. So this drops them.
         let needed_from = self.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
+        let release = SlowRelease::of_outdated(keyspace);
         keyspace.tree.get_version_history_lock().maintenance(keyspace.path(), needed_from)?;
+        drop(release);
         let snapshot = self.snapshot(keyspace, Some(values))?;
         let published = Published { number: newest.number, snapshot, marker: newest.marker.clone() };
         *stored.published.lock().unwrap_or_else(PoisonError::into_inner) = published;

@@ -48,6 +48,7 @@ mod reclaim;
 mod resident;
 mod runs;
 mod side_thread;
+mod slow_release;
 mod table;
 mod verify;
 

@@ -37,6 +37,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use fjall::{Error, UserKey, UserValue};
 
+use super::slow_release::SlowRelease;
 pub(super) use cleaner::Cleaner;
 pub(super) use reference::{Reference, Stored};
 pub(super) use writer::Writer;
@@ -87,6 +88,7 @@ struct ValueFile {
 impl Drop for ValueFile {
     fn drop(&mut self) {
         if *self.is_obsolete.get_mut() {
+            let _release = SlowRelease::of([self.path.clone()]);
             let _ = std::fs::remove_file(&self.path); // or the next start does
         }
     }
