@@ -1,9 +1,13 @@
 //! Keeps the levels of a table in proportion, so that a few small runs are not merged with all of it.
 //!
 //! The storage engine merges four runs into a first level of up to 256 MiB, however small they are. A run of references to long values
-//! has less than one MiB. So the store merges first, with three runs, into a first level of a tenth of the table. Files of the history,
-//! which only grows at its end, then move down without being written again. The engine's own merges remain for larger tables, and for the
-//! time when this thread is behind.
+//! has less than one MiB. So the store merges first, with three runs, into a smaller first level. Files of the history, which only grows at
+//! its end, then move down without being written again. The engine's own merges remain for larger tables, and for the time when this thread
+//! is behind.
+//!
+//! A byte of a run costs *first level / runs* when it enters the first level, and *table / first level* when it leaves. The sum is least
+//! near the geometric mean of the runs and the table, so the first level has about that size: at least a tenth of the table, and at most
+//! the engine's. It follows the runs that wait now, so it shrinks when they do.
 //!
 //! *Two merges at once leave each level one run.* A merge would overlap a file only if that entered its upper level after it began, and
 //! then moved on. (1) The store merges only while the table has no more than two levels, and neither it nor the engine adds a third to
@@ -23,18 +27,24 @@ const TABLE_BYTES: Range<u64> = 32 << 20..2 << 30;
 const UPPER_LEVELS: Range<usize> = 1..5;
 /// So many runs begin a merge, and the first level has so many files.
 const RUN_COUNT: u8 = 3;
-/// A file has this share of its table, and at least so many bytes.
+/// A file has at least this share of its table.
 const FILE_SHARE: u8 = 32;
-const FILE_BYTES_MIN: u64 = 4 << 20;
+/// With larger files, the first level would exceed the engine's.
+const FILE_BYTES: Range<u64> = 4 << 20..(256 << 20) / RUN_COUNT as u64;
+
+fn file_bytes(table_bytes: u64, run_bytes: u64) -> u64 {
+    let balanced = table_bytes.saturating_mul(run_bytes).isqrt() / 2; // three such files are near the mean for three runs
+    balanced.max(table_bytes / u64::from(FILE_SHARE)).clamp(FILE_BYTES.start, FILE_BYTES.end)
+}
 
 /// How the store merges `table`, unless that is left to the engine.
-fn strategy_for(table: &Keyspace) -> Option<Leveled> {
+fn strategy_for(table: &Keyspace, run_bytes: u64) -> Option<Leveled> {
     let bytes = table.disk_space();
     let has_two_levels = UPPER_LEVELS.into_iter().all(|level| table.tree.level_table_count(level) == Some(0));
     (TABLE_BYTES.contains(&bytes) && has_two_levels).then(|| {
         Leveled::default()
             .with_l0_threshold(RUN_COUNT)
-            .with_table_target_size(FILE_BYTES_MIN.max(bytes / u64::from(FILE_SHARE)))
+            .with_table_target_size(file_bytes(bytes, run_bytes))
             .with_level_ratio_policy(vec![FILE_SHARE.into()]) // the last level is never full
     })
 }
@@ -42,15 +52,18 @@ fn strategy_for(table: &Keyspace) -> Option<Leveled> {
 impl Shared {
     /// Starts the merges that a new run of `table` has made due.
     pub(super) fn balance_levels(self: &Arc<Self>, table: &Keyspace) {
-        if strategy_for(table).is_some() {
+        let version = table.tree.current_version();
+        let runs = version.level(0).expect("a table has seven levels");
+        let run_bytes = runs.size() / runs.run_count().max(1) as u64;
+        if strategy_for(table, run_bytes).is_some() {
             let (shared, table) = (Arc::clone(self), table.clone());
-            self.balancing.start("store-merge", move || shared.end_merge(shared.merge_levels(&table)));
+            self.balancing.start("store-merge", move || shared.end_merge(shared.merge_levels(&table, run_bytes)));
         }
     }
 
-    fn merge_levels(&self, table: &Keyspace) -> Result<(), fjall::Error> {
+    fn merge_levels(&self, table: &Keyspace, run_bytes: u64) -> Result<(), fjall::Error> {
         let _fails = FailsWithThread(self);
-        while let Some(strategy) = strategy_for(table).filter(|_| !self.disk_space.is_closing()) {
+        while let Some(strategy) = strategy_for(table, run_bytes).filter(|_| !self.disk_space.is_closing()) {
             let before = table.tree.current_version().id();
             let needed_from = self.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
             // The engine reports its own merges like this too, so a restart of the store is tried in both cases.
@@ -107,9 +120,10 @@ mod tests {
         (2..20).for_each(|turn| change(turn, 100));
         assert!(has_first_file(), "runs of 400 entries have made the table write all of its entries again");
         (20..23).for_each(|turn| change(turn, 2));
+        assert!(has_first_file(), "the first level has no room for runs of this size");
         (23..26).for_each(|turn| change(turn, 100));
         assert!(!has_first_file(), "half of its entries are outdated");
-        assert!(strategy_for(&engine).is_some(), "it has more than two levels");
+        assert!(strategy_for(&engine, 0).is_some(), "it has more than two levels");
 
         drop((engine, table, store));
         let table = Store::open(folder.path(), &StoreOptions::default())?.table("t")?;
