@@ -114,6 +114,7 @@ def one_round(kind: str, binary: str, args: argparse.Namespace) -> dict[str, Fig
             settle(cluster.up())
             loads = {"fill-8": measured("fill-8"), "rest": rest(cluster)}
             loads |= {load: measured(load) for load in args.loads}
+            time.sleep(args.idle)
             return {**loads, "memory": memory(cluster), "restart": restart(cluster)}
         finally:
             cluster.kill()
@@ -166,6 +167,7 @@ def main() -> None:
     parser.add_argument("--nodes", type=int, default=3, help="of each cluster; default: %(default)s")
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
     parser.add_argument("--seconds", type=float, default=10, help="of each load in a round; default: %(default)s")
+    parser.add_argument("--idle", type=float, default=0, help="seconds between the last load and measuring memory; default: %(default)s")
     args = parser.parse_args()
     compared = systems(parser, args)
 

@@ -77,6 +77,16 @@ impl MemoryBudget {
     }
 }
 
+/// Lets the allocator collect this thread's free blocks, and return free pages to the system.
+///
+/// mimalloc does that only at each 10,000th allocation of a thread that has more than 1 KiB. An idle thread would need minutes for so many.
+/// Rejected: `mi_collect`, which its crate offers only to `unsafe` code.
+pub(crate) fn wake_allocator() {
+    for _ in 0..10_000 {
+        drop(std::hint::black_box(Vec::<u8>::with_capacity(2 << 10)));
+    }
+}
+
 /// The part of the budget that one running keyspace has.
 pub struct MemoryShare {
     budget: Arc<MemoryBudget>,
@@ -112,6 +122,11 @@ impl MemoryShare {
     /// How many bytes of applied entries the keyspace may keep.
     pub(crate) fn kept_bytes(&self) -> usize {
         self.part_of(self.budget.bytes / 8).min(NodeOptions::default().kept_weight_max as u64) as usize
+    }
+
+    /// The same while nobody writes.
+    pub(crate) fn kept_bytes_at_rest(&self) -> usize {
+        (self.kept_bytes() / 4).max(PART_BYTES_MIN as usize)
     }
 
     /// How many bytes all chains together may keep beyond the budget, while nodes that have left may return.

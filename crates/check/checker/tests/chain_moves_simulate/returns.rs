@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_checker::models::Lists;
 use quorate_model::Process;
 use quorate_protocols::chain::Change::{Admit, Join, Leave};
-use quorate_protocols::chain::{Mutant, NodeOptions};
+use quorate_protocols::chain::{LocalMessage, Mutant, NodeOptions};
 
 use crate::support::timed_chain::TimedChain;
 
@@ -66,6 +66,19 @@ fn a_node_that_missed_more_than_the_bound_copies_once_and_resumes_the_next_time(
     chain.change(Leave, 3);
     chain.write(5);
     assert_eq!(received_by(3, &mut chain), (5, 0));
+}
+
+#[test]
+fn a_member_that_is_to_keep_less_forgets_at_once_what_no_absent_node_needs() {
+    let mut whole = TimedChain::new(3, &options(), None, in_memory);
+    whole.write(500);
+    assert!(whole.host(2).node.entries().count() > 20);
+    whole.tell(2, LocalMessage::Keep(500).into());
+    assert!(whole.host(2).node.entries().count() < 10);
+
+    let mut short = after_absence(&options(), None, 1_000);
+    short.tell(2, LocalMessage::Keep(500).into());
+    assert_eq!(received_by(3, &mut short), (1_000, 0));
 }
 
 #[test]

@@ -138,9 +138,13 @@ impl TimedChain {
             let number = self.command_count;
             let command = Append { key: number as u32, item: 0 };
             let entry = Entry { operation: OperationId { owner: head, epoch: 1, number }, done_below: number, command };
-            let message = LocalMessage::Order(entry).into();
-            self.step(head.0, Event::Message { from: Pid::client(head.0, 0), message });
+            self.tell(head.0, LocalMessage::Order(entry).into());
         }
+    }
+
+    /// Gives node `number` a message of its host.
+    pub fn tell(&mut self, number: u32, message: Message<Lists>) {
+        self.step(number, Event::Message { from: Pid::client(number, 0), message });
     }
 
     /// Writes `count` commands, and lets the chain come to rest.

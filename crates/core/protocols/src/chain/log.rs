@@ -170,6 +170,11 @@ impl<C: Clone> Log<C> {
         }
     }
 
+    /// Frees the room of forgotten entries, if that is most of it.
+    pub fn shrink(&mut self) {
+        self.entries.shrink_to(2 * self.entries.len());
+    }
+
     /// Starts over after `index`, keeping the entries beyond it.
     pub fn rebase(&mut self, index: u64) {
         self.forget(index);

@@ -314,7 +314,7 @@ impl<M: Machine> Node<M> {
             LocalMessage::Level(level) => self.level = self.level.max(level),
             LocalMessage::Checkpoint => self.checkpoint(),
             LocalMessage::Synced { sent } => self.on_synced(sent, cx),
-            LocalMessage::Keep(bytes) => self.options.kept_weight_max = bytes,
+            LocalMessage::Keep(bytes) => self.keep(bytes),
             LocalMessage::KeepForAbsent(bytes) => self.options.absent_weight_max = bytes,
             LocalMessage::Condition(condition) => self.on_condition(*condition, cx),
             LocalMessage::Rerouted => self.on_rerouted(cx),

@@ -19,6 +19,8 @@ enum Before {
     Nothing,
     /// The first command is chosen, and another node begins to copy the state after it.
     Copy,
+    /// All commands are chosen before it learns its share.
+    Rest,
 }
 
 /// A member hears that its votes for [`SLOT_COUNT`] small commands are chosen. `share` is its share of the memory, and `before` what it
@@ -35,7 +37,7 @@ fn kept(options: NodeOptions, share: Option<usize>, before: Before) -> (u64, boo
     node.replay(Record::Voted { ballot, first: 1, items: (1..=SLOT_COUNT).map(item).collect() });
     let told = share.map(|bytes| Event::Message { from: Pid::client(1, 0), message: LocalMessage::Keep(bytes).into() });
     let mut heard = match before {
-        Before::Nothing => Vec::new(),
+        Before::Nothing | Before::Rest => Vec::new(),
         Before::Copy => {
             vec![PeerMessage::Chosen { ballot, index: 1 }, PeerMessage::Fetch { index: 0, at: Bytes::new() }]
         }
@@ -43,7 +45,8 @@ fn kept(options: NodeOptions, share: Option<usize>, before: Before) -> (u64, boo
     heard.push(PeerMessage::Chosen { ballot, index: SLOT_COUNT });
     let heard = heard.into_iter().map(|message| Event::Message { from: Pid::consensus(2, 0), message: message.into() });
     let mut outbox = Outbox::new();
-    for event in [Event::Start].into_iter().chain(told).chain(heard) {
+    let (told_first, told_last) = if matches!(before, Before::Rest) { (None, told) } else { (told, None) };
+    for event in [Event::Start].into_iter().chain(told_first).chain(heard).chain(told_last) {
         node.on(event, &mut Context::new(Pid::consensus(1, 0), Instant(0), &mut outbox, &mut First));
     }
     assert_eq!(node.status().applied, SLOT_COUNT);
@@ -70,4 +73,10 @@ fn so_does_the_bound_during_a_copy() {
     assert_eq!(kept(options(), None, Before::Copy).0, SLOT_COUNT - 1);
     let (len, _) = kept(NodeOptions { copied_weight_max: 25_600, ..options() }, None, Before::Copy);
     assert!((11..400).contains(&len), "{len}");
+}
+
+#[test]
+fn a_smaller_share_holds_without_a_further_command() {
+    let (len, _) = kept(NodeOptions::default(), Some(25_600), Before::Rest);
+    assert!((1..200).contains(&len), "{len}");
 }

@@ -65,6 +65,15 @@ impl<M: Machine> Node<M> {
         self.retention.absence.map(|_| self.options.absent_weight_max)
     }
 
+    /// Keeps no more than `bytes` from now on, also if no commit follows.
+    pub(super) fn keep(&mut self, bytes: usize) {
+        let before = core::mem::replace(&mut self.options.kept_weight_max, bytes);
+        if bytes < before {
+            self.forget(self.machine.stored().unwrap_or(self.applied).min(self.applied));
+            self.log.shrink();
+        }
+    }
+
     /// Notes whether the configuration `next`, which we are about to adopt, lacks a node.
     pub(super) fn note_absence(&mut self, next: &Configuration) {
         let has_left = |node| next.replicas().all(|other| other != node);

@@ -9,11 +9,14 @@ use quorate_runtime::host::AdapterContext;
 
 use super::checkpoint::order_checkpoint;
 use super::{Checkpoints, Observation, Replica, Role, SMALL_LOG_BYTES};
+use crate::memory;
 
 /// After so long without a new entry, the checkpoint begins. That leaves it three seconds before the keyspace can sleep.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 /// The same for the default keyspace, which never sleeps.
 const DEFAULT_PAUSE_MIN: Duration = Duration::from_secs(30);
+/// The allocator returns a page when it has been free for a second.
+const GIVE_BACK_FOR: Duration = Duration::from_secs(3);
 
 /// See the module.
 #[derive(Default)]
@@ -22,6 +25,8 @@ pub(super) struct Lull {
     last: u64,
     since: Instant,
     step: Step,
+    /// Whether the log has been long since memory was last given back. Another cut may have come before the lull.
+    was_long: bool,
 }
 
 #[derive(Default, PartialEq, Eq)]
@@ -29,13 +34,35 @@ enum Step {
     #[default]
     Checkpoint,
     Cut,
-    Done,
+    /// A table drops the changes of a checkpoint at its next write or checkpoint, so an empty one follows.
+    Release,
+    /// That was ordered at this time.
+    Done(Instant),
 }
 
 impl Lull {
     pub fn on_cut(&mut self) {
         if self.step == Step::Cut {
-            self.step = Step::Done;
+            self.step = Step::Release;
+        }
+    }
+
+    /// How many bytes of applied entries the member should keep. In a lull the others need few: each one's cut marks what it has.
+    pub fn kept_bytes(&self, replica: &Replica) -> usize {
+        match self.step {
+            Step::Checkpoint | Step::Cut => replica.options.memory.kept_bytes(),
+            Step::Release | Step::Done(_) => replica.options.memory.kept_bytes_at_rest(),
+        }
+    }
+
+    /// Returns to the system what the checkpoint has made needless.
+    pub fn give_back(&mut self, replica: &mut Replica, observation: &Observation, cx: &mut AdapterContext<'_, Role>) {
+        match self.step {
+            Step::Release if order_checkpoint(replica, observation, cx).is_ok() => {
+                (self.step, self.was_long) = (Step::Done(cx.now), false);
+            }
+            Step::Done(since) if cx.now - since < GIVE_BACK_FOR => memory::wake_allocator(),
+            _ => {} // too early or too late, or the next tick tries again
         }
     }
 
@@ -43,11 +70,12 @@ impl Lull {
     pub fn checkpoint(&mut self, replica: &mut Replica, observation: &Observation, cx: &mut AdapterContext<'_, Role>) {
         let pause_min = if replica.secondary.is_some() { PAUSE_MIN } else { DEFAULT_PAUSE_MIN };
         let standing = replica.member(cx).standing();
+        self.was_long |= cx.wal().bytes() > SMALL_LOG_BYTES;
         if standing.last != self.last || standing.applied < standing.last || standing.is_joining {
-            *self = Self { last: standing.last, since: cx.now, step: Step::Checkpoint };
+            (self.last, self.since, self.step) = (standing.last, cx.now, Step::Checkpoint);
         }
         let is_due = self.step == Step::Checkpoint && cx.now - self.since >= pause_min;
-        if !is_due || cx.wal().bytes() <= SMALL_LOG_BYTES || cx.wal().is_short_of_space() {
+        if !is_due || !self.was_long || cx.wal().is_short_of_space() {
             return;
         }
         if standing.applied <= replica.stored(cx) || order_checkpoint(replica, observation, cx).is_ok() {

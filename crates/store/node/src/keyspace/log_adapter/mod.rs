@@ -193,7 +193,7 @@ impl LogAdapter {
         }
         let decisions = replica.decisions();
         self.timers.follow_settings(&decisions, &replica.options);
-        self.tuning.follow_settings(replica, &decisions, cx);
+        self.tuning.follow_settings(replica, &decisions, self.lull.kept_bytes(replica), cx);
         self.leases.resend_rpcs(replica, cx);
         self.timers.comparison.advance(replica, requests, &self.catch_up, cx);
         self.noticed.notice_leader(replica, cx);
@@ -399,6 +399,7 @@ impl HostAdapter<Role> for LogAdapter {
             }
             self.space.checkpoint(replica, observation, cx);
             self.lull.checkpoint(replica, observation, cx);
+            self.lull.give_back(replica, observation, cx);
         }
         self.leases.revoke_expired(replica, requests, ticked.then_some(cx.now), cx);
         update_quota_alarm(replica, requests, cx);

@@ -19,12 +19,17 @@ pub(super) struct Tuning {
 }
 
 impl Tuning {
-    /// Tells the members of this loop the settings in `state`.
-    pub fn follow_settings(&mut self, replica: &Replica, state: &State, cx: &mut AdapterContext<'_, Role>) {
+    /// Tells the members of this loop the settings in `state`, and how much to keep.
+    pub fn follow_settings(
+        &mut self,
+        replica: &Replica,
+        state: &State,
+        kept_bytes: usize,
+        cx: &mut AdapterContext<'_, Role>,
+    ) {
         replica.options.store.follow_level(state.level);
         tune_consensus(replica, state, cx);
         limit_kept_log(replica, state, cx);
-        let kept_bytes = replica.options.memory.kept_bytes();
         if kept_bytes != self.told_kept_bytes && replica.send_to_member(LocalMessage::Keep(kept_bytes), cx).is_ok() {
             self.told_kept_bytes = kept_bytes; // else the next tick tries again
         }

@@ -93,6 +93,7 @@ impl<M: Machine> Node<M> {
     pub(super) fn keep(&mut self, bytes: usize) {
         self.options.kept_weight_max = bytes;
         self.options.kept_len_max = bytes / (2 * size_of::<Vote<M::Command>>()); // their tree is half full
+        self.forget();
     }
 
     /// How many items are applied and kept.
