@@ -114,9 +114,11 @@ def test_the_default_keyspace_cuts_its_log_when_writes_pause(binary, folder):
 def test_a_node_gives_back_what_a_burst_took(binary, folder):
     [node] = Cluster(binary, folder, 1).up()
     until("the cuts of a new cluster are over", lambda: node.metric("quorate_feature_level") >= 15)
-    before, value = anonymous_mib(node), b64("v" * 1000)
-    for _ in range(100):
-        node.call("kv/txn", success=[{"request_put": {"key": b64(f"k{number}"), "value": value}} for number in range(100)])
-    taken = anonymous_mib(node) - before
-    assert taken > 16
-    until("the memory is back", lambda: anonymous_mib(node) - before < taken / 2, 60, pause_s=0.5)
+    with node.open("POST /v3/watch", {"create_request": {"key": b64("other")}}) as watch:
+        assert b"created" in watch.readline()  # a watch holds a view of the store
+        before, value = anonymous_mib(node), b64("v" * 1000)
+        for _ in range(100):
+            node.call("kv/txn", success=[{"request_put": {"key": b64(f"k{number}"), "value": value}} for number in range(100)])
+        taken = anonymous_mib(node) - before
+        assert taken > 16
+        until("the memory is back", lambda: anonymous_mib(node) - before < taken / 2, 60, pause_s=0.5)

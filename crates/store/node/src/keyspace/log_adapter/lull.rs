@@ -57,8 +57,9 @@ impl Lull {
 
     /// Returns to the system what the checkpoint has made needless.
     pub fn give_back(&mut self, replica: &mut Replica, observation: &Observation, cx: &mut AdapterContext<'_, Role>) {
+        let is_stored = replica.member(cx).machine().table().checkpoints_waiting() == 0;
         match self.step {
-            Step::Release if order_checkpoint(replica, observation, cx).is_ok() => {
+            Step::Release if is_stored && order_checkpoint(replica, observation, cx).is_ok() => {
                 (self.step, self.was_long) = (Step::Done(cx.now), false);
             }
             Step::Done(since) if cx.now - since < GIVE_BACK_FOR => memory::wake_allocator(),
@@ -70,10 +71,11 @@ impl Lull {
     pub fn checkpoint(&mut self, replica: &mut Replica, observation: &Observation, cx: &mut AdapterContext<'_, Role>) {
         let pause_min = if replica.secondary.is_some() { PAUSE_MIN } else { DEFAULT_PAUSE_MIN };
         let standing = replica.member(cx).standing();
-        self.was_long |= cx.wal().bytes() > SMALL_LOG_BYTES;
         if standing.last != self.last || standing.applied < standing.last || standing.is_joining {
             (self.last, self.since, self.step) = (standing.last, cx.now, Step::Checkpoint);
         }
+        // The log stays long until the lull's own cut has ended.
+        self.was_long |= self.step == Step::Checkpoint && cx.wal().bytes() > SMALL_LOG_BYTES;
         let is_due = self.step == Step::Checkpoint && cx.now - self.since >= pause_min;
         if !is_due || !self.was_long || cx.wal().is_short_of_space() {
             return;

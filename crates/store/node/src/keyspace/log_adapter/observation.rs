@@ -37,9 +37,9 @@ impl Observation {
 
     /// Makes sure that no view holds the state of the store before a checkpoint.
     pub fn release_views(&self, replica: &Replica, cx: &mut AdapterContext<'_, Role>) {
+        // The last published view holds the old state, and no write may follow. A new view replaces it.
+        let _ = replica.send_to_member(LocalMessage::Observe(Some(Query::default())), cx);
         if !self.is_observing {
-            // The last published view holds the old state. A new view replaces it.
-            let _ = replica.send_to_member(LocalMessage::Observe(Some(Query::default())), cx);
             let _ = replica.send_to_member(LocalMessage::Observe(None), cx);
         }
     }
