@@ -13,13 +13,15 @@ use std::time::Duration;
 
 use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
 
+use super::early_sync::{Growing, MERGE_STEP_BYTES};
+
 /// The space that a write must leave free, for lists of files and for the small files of the node.
 const RESERVE_BYTES: u64 = 8 << 20;
 /// The space that the deletion of a table needs. It may use the reserve, since it frees more than it takes.
 const DELETION_BYTES: u64 = 1 << 20;
 /// The pause between two checks while something waits for space.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How much a merge writes between two checks.
+/// The space that must be free for the next step of a merge.
 const MERGE_CHECK_BYTES: u64 = 4 << 20;
 /// The approximate space that a merge takes before it frees any: four runs of one checkpoint each, and the older files with the same keys.
 const MERGE_BYTES_MAX: u64 = 512 << 20;
@@ -121,8 +123,8 @@ impl DiskSpace {
     }
 }
 
-/// Makes merges wait for space. The engine passes each entry that it is about to write through a filter, and the filter waits.
-pub(super) struct MergeGate(pub(super) Arc<DiskSpace>);
+/// Makes merges wait for space, and for the disk. The engine passes each entry that it is about to write through a filter, and the filter waits.
+pub(super) struct MergeGate(pub(super) Arc<DiskSpace>, pub(super) Arc<Growing>);
 
 impl Factory for MergeGate {
     fn name(&self) -> &'static str {
@@ -131,13 +133,14 @@ impl Factory for MergeGate {
 
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
         // The engine holds its locks here, so the first check waits for the first entry.
-        Box::new(Merge { disk_space: Arc::clone(&self.0), left: None })
+        Box::new(Merge { disk_space: Arc::clone(&self.0), growing: Arc::clone(&self.1), left: None })
     }
 }
 
 struct Merge {
     disk_space: Arc<DiskSpace>,
-    /// How many bytes the merge may write before the next check; `None` before the first one.
+    growing: Arc<Growing>,
+    /// How many bytes are left of the step; `None` before the first one.
     left: Option<u64>,
 }
 
@@ -146,13 +149,16 @@ impl CompactionFilter for Merge {
         let bytes = (item.key().len() + item.value()?.len()) as u64;
         let has_space = match self.left {
             Some(left) if left >= bytes => true,
-            Some(_) => self.disk_space.wait_for(|| MERGE_CHECK_BYTES.max(bytes)),
+            Some(_) => {
+                self.growing.end_merge_step();
+                self.disk_space.wait_for(|| MERGE_CHECK_BYTES.max(bytes))
+            }
             None => self.disk_space.wait_for(|| self.disk_space.merge_bytes.load(Ordering::Relaxed)),
         };
         if !has_space {
             return Err(std::io::Error::other("the store is being closed").into());
         }
-        let left = self.left.filter(|left| *left >= bytes).unwrap_or(MERGE_CHECK_BYTES.max(bytes));
+        let left = self.left.filter(|left| *left >= bytes).unwrap_or(MERGE_STEP_BYTES.max(bytes));
         self.left = Some(left - bytes);
         Ok(Verdict::Keep)
     }

@@ -13,7 +13,7 @@ use quorate_kv::{Head, Overlay};
 use quorate_model::codec::Wire;
 
 use super::disk_space::{DiskSpace, POLL_INTERVAL};
-use super::early_sync::EarlySync;
+use super::early_sync::{EarlySync, Growing};
 use super::engine_snapshot::{EngineSnapshot, entry_bounds, entry_key};
 use super::generations::Generations;
 use super::heads::Heads;
@@ -129,7 +129,7 @@ pub(super) struct Shared {
     pub(super) is_condemned: AtomicBool,
     /// Whether long values are written apart from their entries.
     pub(super) may_separate: AtomicBool,
-    early_sync: EarlySync,
+    pub(super) early_sync: EarlySync,
     pub(super) commit_time: Histogram,
     /// How many runs waited to be merged when the last run was added.
     pub(super) run_count: AtomicU64,
@@ -159,6 +159,7 @@ impl Flusher {
         database: Database,
         folder: Arc<str>,
         disk_space: Arc<DiskSpace>,
+        growing: Arc<Growing>,
         options: StoreOptions,
     ) -> Self {
         let shared = Arc::new(Shared {
@@ -169,7 +170,7 @@ impl Flusher {
             is_transient: AtomicBool::new(false),
             is_condemned: AtomicBool::new(false),
             may_separate: AtomicBool::new(false),
-            early_sync: EarlySync::start(Path::new(&*folder)),
+            early_sync: EarlySync::start(growing),
             commit_time: Histogram::default(),
             run_count: AtomicU64::new(0),
             disk_space,

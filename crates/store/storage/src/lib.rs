@@ -208,7 +208,8 @@ impl Store {
         if verify::is_suspect(path) {
             verify::check_whole(path)?;
         }
-        let merge_gate: Arc<dyn Factory> = Arc::new(MergeGate(Arc::clone(&disk_space)));
+        let growing = early_sync::Growing::in_store(path);
+        let merge_gate: Arc<dyn Factory> = Arc::new(MergeGate(Arc::clone(&disk_space), Arc::clone(&growing)));
         let builder = Database::builder(path)
             .worker_threads(1) // the thread that merges runs
             .max_cached_files(Some(cached_files_max()))
@@ -229,7 +230,7 @@ impl Store {
         let opened = quorate_runtime::background::run(open).unwrap_or(Err(fjall::Error::Unrecoverable));
         let database = opened.map_err(|error| engine_error(&folder, &error))?;
         disk_space.set_merge_bytes(database.disk_space().map_err(|error| engine_error(&folder, &error))?);
-        let flusher = Arc::new(Flusher::start(database, folder, disk_space, options.clone()));
+        let flusher = Arc::new(Flusher::start(database, folder, disk_space, growing, options.clone()));
         Ok(Self { flusher, earlier_tree })
     }
 

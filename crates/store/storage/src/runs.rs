@@ -8,6 +8,8 @@
 //! the data on disk, which a failed merge does not change. (2) A run is added only if there are fewer than [`RUN_COUNT_MAX`], however slow
 //! the disk is. Changes wait in memory and in the log meanwhile, and the node refuses new work.
 
+use std::sync::atomic::Ordering;
+
 use fjall::{AbstractTree as _, Keyspace, PersistMode};
 
 use super::flusher::Shared;
@@ -32,7 +34,9 @@ impl Shared {
     /// # Errors
     /// If a merge fails.
     pub(super) fn may_add_run(&self, table: &Keyspace) -> Result<bool, fjall::Error> {
-        if table.tree.l0_run_count() < RUN_COUNT_MAX {
+        let count = table.tree.l0_run_count();
+        self.early_sync.growing.merges_are_behind.store(count as u64 >= BEHIND_COUNT, Ordering::Relaxed);
+        if count < RUN_COUNT_MAX {
             return Ok(true);
         }
         self.check_merges()?;
