@@ -3,10 +3,12 @@
 import contextlib
 import itertools
 import json
+import os
 import re
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 from rig import Cluster, Network, Process, b64, until
@@ -65,9 +67,16 @@ def test_a_node_answers_while_it_waits_to_save_a_decision(binary, folder):
     asked, _, ill = cluster
     ill.prefix += syncs.prefix
     cluster.up()
+
+    def is_saving():
+        """The save of an earlier decision may hang in its last step, for which it has opened the folder."""
+        is_folder_open = any(os.path.realpath(file) == str(ill.data.resolve()) for file in Path(f"/proc/{ill.pid}/fd").iterdir())
+        return is_folder_open or (ill.data / "keyspaces.state.new").exists()
+
+    until("it has saved its first decisions", lambda: not is_saving(), despite=(FileNotFoundError,))
     with syncs.hanging():
         asked.quorate("settings", "set", "quota_bytes", "3GiB")
-        until("it has begun to save", (ill.data / "keyspaces.state.new").exists)
+        until("it has begun to save", is_saving, despite=(FileNotFoundError,))
         assert ill.request("GET /version", timeout=HANGING_PAUSE_S_MAX).status == 200
 
 
