@@ -158,6 +158,18 @@ def test_a_drain_of_one_of_five_voters_ends(binary, folder):
     until("it votes again", lambda: len(voters(first)) == len(cluster))
 
 
+def test_a_drain_leaves_a_majority_when_two_of_five_voters_have_just_stopped(binary, folder):
+    cluster = settled(Cluster(binary, folder, 5))
+    leader = cluster[until("one leads", lambda: cluster[0].do("GET /v1/chains").json()["chains"][0]["swami"]) - 1]
+    drained, _, *stopped = (node for node in cluster if node is not leader)
+    for node in stopped:
+        node.pause()
+    leader.insist("node", "drain", drained.number)
+    until("decisions go on", lambda: len(members(leader)) <= 3, 30)
+    leader.insist("node", "undrain", drained.number)
+    assert voters(leader) == [1, 2, 3, 4, 5]
+
+
 def test_a_drain_leaves_a_majority_while_two_of_five_voters_have_lost_their_folders(binary, folder):
     first, _, _, *wiped = settled(Cluster(binary, folder, 5))
     for node in wiped:

@@ -81,6 +81,8 @@ pub(super) struct SystemAdapter {
     founding_request: Option<(u64, Instant)>,
     /// The token of the adapter's request for other members of the log, and the event for its success. This node may not lead then.
     members_request: Option<(u64, Notice)>,
+    /// The members that the log should get next, and the first round of `Confirm` after that became so.
+    members_wanted: Option<(Vec<NodeId>, u64)>,
     /// When this adapter founded the cluster, if it was the one whose request did.
     founded_at: Option<Instant>,
     /// The revision of the state, and the slot of the last change of the log's members, that the links were last updated from.
@@ -118,6 +120,7 @@ impl SystemAdapter {
             own_request_due: Instant::default(),
             founding_request: None,
             members_request: None,
+            members_wanted: None,
             founded_at: None,
             known_version: (0, 0),
             peers,
@@ -329,16 +332,25 @@ impl SystemAdapter {
 
     /// On the leader's node, proposes another node in the place of a member that has to go.
     fn replace_member(&mut self, cx: &mut AdapterContext<'_, Role>) {
+        let before = self.members_wanted.take();
         let may_ask = self.own_token.is_none() && cx.now >= self.own_request_due;
-        let Some(log) = log_of(self.me, cx).filter(|log| log.status().leads && may_ask) else { return };
-        // A member that has lost its disk gossips, but has no vote yet.
-        let can_vote = |node| !log.members().nodes().contains(&node) || log.is_confirmed_by(node);
-        let is_reachable = |node| node == self.me || (self.reachable.contains(&node) && can_vote(node));
-        if let Some(nodes) = log.machine().state().electorate(log.members().nodes(), is_reachable) {
+        let Some(log) = log_of(self.me, cx).filter(|log| log.status().leads) else { return };
+        let by_answers_since = |since| {
+            // A member that has lost its disk gossips, but has no vote yet.
+            let can_vote = |node| !log.members().nodes().contains(&node) || log.is_confirmed_since(node, since);
+            let is_reachable = |node| node == self.me || (self.reachable.contains(&node) && can_vote(node));
+            log.machine().state().electorate(log.members().nodes(), is_reachable)
+        };
+        let Some(nodes) = by_answers_since(0) else { return };
+        let since = before.filter(|(wanted, _)| *wanted == nodes).map_or(log.next_round(), |(_, since)| since);
+        // Members may have failed just before the change was asked for, so it waits for answers from after that.
+        if may_ask && by_answers_since(since).as_ref() == Some(&nodes) {
             let notice = decision_events::of_voters(log.members().nodes(), &nodes);
             let next = NextMembers { nodes, instead_of: Some(log.members().since()) };
             self.request_own(Request::Members(next), cx);
             self.members_request = self.own_token.map(|token| (token, notice));
+        } else {
+            self.members_wanted = Some((nodes, since));
         }
     }
 

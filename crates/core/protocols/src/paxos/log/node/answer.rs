@@ -135,6 +135,7 @@ impl<M: Machine> Node<M> {
         }
         if let Some(follower) = self.pace.as_mut().and_then(|pace| pace.followers.get_mut(&node)) {
             follower.confirmed_at = Some(cx.now);
+            follower.confirmed_round = follower.confirmed_round.max(number);
         }
         if leading.round.number == number {
             leading.round.confirmed.insert(node, term);

@@ -78,6 +78,8 @@ pub(super) struct Follower {
     busy_until: Instant,
     /// When it last answered a round, even an old one.
     pub confirmed_at: Option<Instant>,
+    /// The newest round that it has answered.
+    pub confirmed_round: u64,
 }
 
 /// A candidate that has our promise.

@@ -67,10 +67,25 @@ impl<M: Machine> Node<M> {
     /// rounds per fixed term.
     #[must_use]
     pub fn is_confirmed_by(&self, node: NodeId) -> bool {
+        self.is_confirmed_since(node, 0)
+    }
+
+    /// Like [`Self::is_confirmed_by`], but no answer to a round before `round` counts.
+    #[must_use]
+    pub fn is_confirmed_since(&self, node: NodeId, round: u64) -> bool {
         let Phase::Leading(leading) = &self.phase else { return false };
-        let answered = self.pace.as_ref().and_then(|pace| pace.followers.get(&node)?.confirmed_at);
-        leading.round.confirmed.contains_key(&node)
+        let answered = self
+            .pace
+            .as_ref()
+            .and_then(|pace| pace.followers.get(&node).filter(|it| it.confirmed_round >= round)?.confirmed_at);
+        (leading.round.confirmed.contains_key(&node) && leading.round.number >= round)
             || answered.is_some_and(|at| leading.round.asked <= at + self.fixed_term())
+    }
+
+    /// The first round of `Confirm` that this leader has not begun. Each leader counts anew.
+    #[must_use]
+    pub fn next_round(&self) -> u64 {
+        if let Phase::Leading(leading) = &self.phase { leading.round.number + 1 } else { 0 }
     }
 
     /// Whether a leader, which may be this member, holds a lease from this member.
