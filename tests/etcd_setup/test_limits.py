@@ -26,6 +26,8 @@ def raised(binary, folder, replication, first_prefix=()):
     cluster[0].prefix += first_prefix
     for node in cluster:
         node.found()
+    for member in cluster.nodes[:3]:
+        member.wait()
     until("the limits count", lambda: cluster[3].request("POST /v3/kv/txn", {"success": puts("first", 200)}).status == 200)
     return cluster
 

@@ -1,6 +1,7 @@
 """What `Status` and the metrics tell the scripts, dashboards and alerts that were written for etcd."""
 
 import re
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from rig import Cluster, RefusedError, b64, until
@@ -55,3 +56,16 @@ def test_without_a_majority_no_node_names_a_leader_or_an_older_revision(binary, 
         node.start()
         answer = until("it answers", lambda node=node: (it := node.request("POST /v3/maintenance/status", {})).status and it)
         assert answer.json()["header"]["revision"] == revision if answer.status == 200 else "no leader" in answer.text
+
+
+@pytest.mark.quiet
+@pytest.mark.parametrize("call", ["maintenance/status", "kv/range", "kv/put"])
+def test_a_call_that_comes_while_the_cluster_is_founded_waits_for_it(binary, folder, call):
+    first, *others = Cluster(binary, folder)
+    first.found()
+    until("it listens", lambda: first.request("GET /version").status == 200)
+    with ThreadPoolExecutor() as pool:
+        answer = pool.submit(first.call, call, **({"key": b64("a")} if call.startswith("kv") else {}))
+        for node in others:
+            node.found()
+        assert int(answer.result()["header"]["revision"]) >= 1

@@ -49,10 +49,22 @@ pub async fn alarm(cx: &CallContext, request: pb::AlarmRequest) -> Answer<pb::Al
     Ok(pb::AlarmResponse { header: cx.header(revision), alarms })
 }
 
-/// The status of this node. Its revision never goes back, so a node that has known none since its start refuses the call. etcd answers no
-/// client that early.
+/// The health of this node, once it knows a revision. The revision of a status never goes back, so a node that has known none since its start
+/// reads one first, or refuses the call. etcd lets its clients wait that long too.
+async fn health_with_revision(cx: &CallContext) -> Answer<Health> {
+    let health = cx.frontend.leader.health().await.or_status()?;
+    let knows_revision = health.view.is_some() || cx.frontend.keyspace.highest_revision(Revision(0)) > Revision(0);
+    if knows_revision || cx.metadata.contains_key(TAKES_NO_REVISION) {
+        return Ok(health);
+    }
+    let (revision, _) = cx.frontend.alarms.of_a_member().await.map_err(|_| errors::status(&Error::NoLeader))?;
+    let _: Revision = cx.frontend.keyspace.highest_revision(revision);
+    cx.frontend.leader.health().await.or_status()
+}
+
+/// The status of this node.
 pub async fn status(cx: &CallContext, _: pb::StatusRequest) -> Answer<pb::StatusResponse> {
-    let Health { status, view, problem } = cx.frontend.leader.health().await.or_status()?;
+    let Health { status, view, problem } = health_with_revision(cx).await?;
     let (stored, has_leader) = match &view {
         Some(view) => (Some((view.revision(), view.alarms())), cx.frontend.leader.has_leader()),
         // A node without a current copy serves what the members have.
@@ -64,9 +76,6 @@ pub async fn status(cx: &CallContext, _: pb::StatusRequest) -> Answer<pb::Status
     };
     let (revision, alarms) = stored.unwrap_or_default();
     let revision = cx.frontend.keyspace.highest_revision(revision);
-    if revision == Revision(0) && !cx.metadata.contains_key(TAKES_NO_REVISION) {
-        return Err(errors::status(&Error::NoLeader));
-    }
     let leader = if has_leader { status.head } else { 0 };
     let mut errors = Vec::from_iter(problem.map(|problem| format!("quorate: {problem}")));
     errors.extend(alarms.into_iter().map(text));

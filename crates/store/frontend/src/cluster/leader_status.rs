@@ -73,9 +73,14 @@ impl LeaderStatus {
     /// Lets a call that requires a leader wait, for a limited time, until a node that has just started knows one. etcd accepts no client
     /// that early, so Go's client takes the refusal for a partition, and gives up its watchers.
     pub async fn wait_for_first(&self, call: &Call) {
-        if call.requires_leader && !self.detector.has_had_leader.load(Ordering::Relaxed) {
+        if call.requires_leader && self.is_starting() {
             let _ = timeout(REROUTE_WAIT_MAX, self.changes().wait_for(Option::is_none)).await; // `check` has the outcome
         }
+    }
+
+    /// Whether this node has known no leader since it started.
+    pub(crate) fn is_starting(&self) -> bool {
+        !self.detector.has_had_leader.load(Ordering::Relaxed)
     }
 
     /// Whether there is a leader, as of the last status.
@@ -111,9 +116,7 @@ impl LeaderStatus {
                 self.topology.decided().await.ok().and_then(|cluster| cluster.why_not_serving(self.topology.me()));
             let problem = match reason.filter(NotServing::is_trouble) {
                 Some(trouble) => Some(trouble.to_string()),
-                None if status.has_part || !self.detector.has_had_leader.load(Ordering::Relaxed) => {
-                    Some(refusal.to_string())
-                }
+                None if status.has_part || self.is_starting() => Some(refusal.to_string()),
                 None => None, // a node that is not a member has nothing to catch up with, and is healthy
             };
             Ok(Health { status, view: None, problem })

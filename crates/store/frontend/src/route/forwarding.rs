@@ -4,7 +4,7 @@
 //!
 //! A node forwards a request only if it declined the request with [`Declined::NotHere`], since nothing was done
 //! then. The receiver does not forward the request again. If all members refuse the request, the keyspace is being
-//! moved, or this node has yet to learn where the keyspace is now. The request then waits, and is tried again.
+//! moved, or this node has yet to learn where the keyspace is now, or the cluster is starting. The request then waits, and is tried again.
 //!
 //! | the member crashes, or leaves the keyspace, while it has | then |
 //! |-----------------------------------------------------------|------|
@@ -49,6 +49,8 @@ pub(super) struct Forwarding<'f> {
     has_lost_connection: bool,
     /// Whether this node has stopped waiting for a silent or slow member. It does that once, since the request may be what has frozen the member.
     has_given_up: bool,
+    /// Whether the request came while this node was starting. The members may be starting too.
+    is_early: bool,
     /// When the request arrived, or when this node last gave up waiting for a member's answer.
     since: Instant,
 }
@@ -68,6 +70,7 @@ impl<'f> Forwarding<'f> {
             unknown: None,
             has_lost_connection: false,
             has_given_up: false,
+            is_early: router.local.leader.is_starting(),
             since: Instant::now(),
         }
     }
@@ -79,6 +82,11 @@ impl<'f> Forwarding<'f> {
     }
 
     async fn try_all_members(&mut self) -> Result<Reply, Error> {
+        // A node that has just started does not know the keyspaces yet.
+        while self.router.number_for(&self.request) == Err(Error::NoLeader) && self.since.elapsed() < DIAL_MAX {
+            self.is_early = true;
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
         loop {
             if let Some(reply) = self.try_other_members().await? {
                 return Ok(reply);
@@ -102,7 +110,7 @@ impl<'f> Forwarding<'f> {
         }
         let is_moving = self.router.topology.state().moves.contains_key(&number);
         let mut may_succeed_later = is_moving || self.has_part(number);
-        let (mut is_dialing, mut was_declined) = (false, false);
+        let (mut is_connecting, mut was_declined) = (self.is_early, false);
         for peer in self.router.topology.others_with(number) {
             if was_declined && self.since.elapsed() < SILENT_SKIPPED_FOR && self.router.topology.is_silent(peer.node) {
                 continue;
@@ -136,7 +144,7 @@ impl<'f> Forwarding<'f> {
                 }
                 // This node will learn which keyspace has the keys now.
                 Some(Outcome::Answered(Err(Error::KeysMoved | Error::NodesOnly))) => may_succeed_later = true,
-                Some(Outcome::Unsent) => is_dialing |= self.router.peers.may_reach(peer.node),
+                Some(Outcome::Unsent) => is_connecting |= self.router.peers.may_reach(peer.node),
                 Some(Outcome::Unknown | Outcome::Severed) | None if self.may_resend(number) => {
                     if matches!(outcome, Some(Outcome::Unknown))
                         && std::mem::replace(&mut self.has_lost_connection, true)
@@ -162,7 +170,7 @@ impl<'f> Forwarding<'f> {
             (false, true) => REROUTE_WAIT_MAX,
             (false, false) => DIAL_MAX,
         };
-        if !(may_succeed_later || is_dialing) || self.since.elapsed() >= patience {
+        if !(may_succeed_later || is_connecting) || self.since.elapsed() >= patience {
             return Err(Error::NoLeader);
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
