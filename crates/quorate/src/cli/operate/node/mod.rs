@@ -146,7 +146,9 @@ async fn change(remote: &Remote, method: Method, which: &NodeNumber, verb: &str,
 
 async fn drain_and_wait(remote: &Remote, node: u32) -> anyhow::Result<()> {
     let answer: Value = remote.http(Method::POST, &format!("{NODES_PATH}/{node}/drain"), None::<&()>).await?;
-    aside(&format!("waiting until other nodes have taken the places of node {node}; if there are too few, add one"));
+    aside(&format!(
+        "waiting until other nodes have taken the places of node {node}; if there are too few, start those that are down, add one, or use `quorate chain resize`"
+    ));
     loop {
         let (remote, list) = informed(remote).await?;
         ensure!(!is_of_removed(&list), outdated(list.asked));
