@@ -52,6 +52,8 @@ pub(super) struct Patience {
     pub reports: Reports,
     /// The nodes that renewed recently, by chain and node.
     renewals: BTreeMap<(u32, NodeId), Renewals>,
+    /// When another node last reported that a node is at work. Work may outlast the memory of the node's renewals.
+    worked: BTreeMap<(u32, NodeId), Instant>,
     /// A longer gap between two steps means that this swami was paused.
     pause_max: Duration,
     /// When this swami took its last step.
@@ -78,8 +80,6 @@ struct Renewals {
     last_in_chain: Option<Instant>,
     /// Whether the node has believed, in any of these renewals, that it was in the chain.
     was_placed: bool,
-    /// When another node last reported that it is at work.
-    worked: Instant,
 }
 
 impl Patience {
@@ -137,8 +137,7 @@ impl Patience {
                     let (epoch, was_placed) = (asked.epoch, is_placed);
                     let (punctuality, own_punctuality) =
                         (Punctuality::first_heard(now), Punctuality::first_heard(asked.at));
-                    let first =
-                        Renewals { epoch, punctuality, own_punctuality, last_in_chain, was_placed, worked: now };
+                    let first = Renewals { epoch, punctuality, own_punctuality, last_in_chain, was_placed };
                     self.renewals.insert((chain, node), first);
                 }
             }
@@ -147,8 +146,10 @@ impl Patience {
 
     /// Records that a node is at work.
     pub fn on_work(&mut self, chain: u32, node: NodeId, now: Instant) {
-        if let Some(known) = self.renewals.get_mut(&(chain, node)) {
-            known.worked = now;
+        let max = self.max;
+        self.worked.retain(|_, worked| now - *worked < max);
+        if self.worked.len() < MEMBER_COUNT_MAX {
+            self.worked.insert((chain, node), now);
         }
     }
 
@@ -185,7 +186,8 @@ impl Patience {
 
     /// From when the silence of a node counts.
     pub fn silent_since(&self, chain: u32, node: NodeId) -> Instant {
-        let heard = self.renewals.get(&(chain, node)).map(|known| known.punctuality.heard().max(known.worked));
+        let heard = self.renewals.get(&(chain, node)).map(|known| known.punctuality.heard());
+        let heard = heard.max(self.worked.get(&(chain, node)).copied());
         heard.max(self.awake_since(chain)).map_or(self.running_since, |since| since.max(self.running_since))
     }
 
@@ -271,6 +273,16 @@ mod tests {
             }
             assert_eq!(timeout(&patience, 0), millis(150), "that was long ago");
         }
+    }
+
+    #[test]
+    fn silence_counts_from_the_last_report_of_work_however_long_that_has_lasted() {
+        let mut patience = Patience::new(millis(2_000), millis(100));
+        renew(&mut patience, 0, 3, true, 0);
+        renew(&mut patience, 0, 2, true, 2_500);
+        patience.on_work(0, NodeId(3), Instant(0) + millis(2_550));
+        renew(&mut patience, 0, 1, true, 2_600);
+        assert_eq!(patience.silent_since(0, NodeId(3)), Instant(0) + millis(2_550));
     }
 
     #[test]
