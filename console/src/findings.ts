@@ -4,7 +4,8 @@ import type { loadSchedules, Schedule } from "./api/backups";
 import { type Alarm, admitted, type Chain, type Cluster, chainName, keyspaceOf, type Node } from "./api/cluster";
 import type { ClusterEvent } from "./api/events";
 import type { LiveServices, Summary } from "./api/services";
-import { count } from "./format";
+import { grantName } from "./api/workflows";
+import { count, duration } from "./format";
 import { link } from "./route";
 
 const NAMES_MAX = 3;
@@ -38,6 +39,8 @@ export function findings(cluster: Cluster | undefined, health: string, events: C
     ...ofChains(cluster),
     ...ofDetours(cluster),
     ...ofNetwork(cluster, events),
+    ...ofFailingMachines(cluster),
+    ...ofUnservedQueues(cluster),
     ...ofWorkflows(cluster),
   ];
 }
@@ -118,6 +121,24 @@ function ofFailedBackups(schedules: Schedule[]): Finding[] {
   if (reason === undefined) return [];
   const what = `The last backup of node ${listed(failing.map(({ node }) => String(node)))} has failed`;
   return [{ severity: "warning", what, why: sentence(reason), href: link("backups") }];
+}
+
+function ofFailingMachines({ failing_machines: machines = [] }: Cluster): Finding[] {
+  const [first] = machines;
+  if (!first) return [];
+  const only = machines.length === 1 ? first.machine : "";
+  const names = listed(machines.map(({ machine }) => grantName(machine) || "others"));
+  const sum = (field: "failed" | "ended") => count(machines.reduce((all, one) => all + Number(one[field]), 0));
+  const what = only ? `The workflow ${names} fails` : `The workflows ${names} fail`;
+  const why = `${sum("failed")} of ${sum("ended")} executions failed or timed out in the last 15 minutes.`;
+  return [{ severity: "warning", what, why, href: link("workflows", only ? { machine: only } : { view: "machines" }) }];
+}
+
+function ofUnservedQueues({ unserved_queues: queues = [] }: Cluster): Finding[] {
+  if (queues.length === 0) return [];
+  const what = `No worker asks for tasks of ${listed(queues.map(({ activity }) => grantName(activity)))}`;
+  const why = `A task has waited for ${duration(Math.max(...queues.map(({ age_ms }) => Number(age_ms))))}.`;
+  return [{ severity: "warning", what, why, href: link("workflows", { view: "queues" }) }];
 }
 
 function ofWorkflows({

@@ -47,6 +47,31 @@ tests:
           - { labels: '{alertname="QuorateCommitNeedsPerson", job="quorate-bad"}', value: 1 }
   - interval: 1m
     input_series:
+      - { series: 'quorate_workflow_executions_recently_ended{job="quorate", instance="a", machine="good"}', values: 1+0x10 }
+      - { series: 'quorate_workflow_executions_recently_failed{job="quorate", instance="a", machine="good"}', values: 1+0x10 }
+      - { series: 'quorate_workflow_executions_recently_ended{job="quorate", instance="b", machine="good"}', values: 3+0x10 }
+      - { series: 'quorate_workflow_executions_recently_failed{job="quorate", instance="b", machine="good"}', values: 0+0x10 }
+      - { series: 'quorate_workflow_executions_recently_ended{job="quorate", instance="a", machine="idle"}', values: 0+0x10 }
+      - { series: 'quorate_workflow_executions_recently_failed{job="quorate", instance="a", machine="idle"}', values: 0+0x10 }
+      - { series: 'quorate_workflow_executions_recently_ended{job="quorate", instance="a", machine="bad"}', values: 40+0x10 }
+      - { series: 'quorate_workflow_executions_recently_failed{job="quorate", instance="a", machine="bad"}', values: 11+0x10 }
+      - { series: 'quorate_workflow_queue_age_seconds{job="quorate", instance="a", activity="long"}', values: 0+60x10 }
+      - { series: 'quorate_workflow_queue_last_poll_age_seconds{job="quorate", instance="a", activity="long"}', values: 0+60x10 }
+      - { series: 'quorate_workflow_queue_last_poll_age_seconds{job="quorate", instance="b", activity="long"}', values: 2+0x10 }
+      - { series: 'quorate_workflow_queue_age_seconds{job="quorate", instance="a", activity="empty"}', values: 0+0x10 }
+      - { series: 'quorate_workflow_queue_last_poll_age_seconds{job="quorate", instance="a", activity="empty"}', values: 0+60x10 }
+      - { series: 'quorate_workflow_queue_age_seconds{job="quorate", instance="a", activity="left"}', values: 0+60x10 }
+      - { series: 'quorate_workflow_queue_last_poll_age_seconds{job="quorate", instance="a", activity="left"}', values: 0+60x10 }
+      - { series: 'quorate_workflow_queue_age_seconds{job="quorate", instance="a", activity="never"}', values: 0+60x10 }
+    promql_expr_test:
+      - expr: count by (alertname, machine, activity) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="QuorateWorkflowFailing", machine="bad"}', value: 1 }
+          - { labels: '{alertname="QuorateQueueWithoutWorker", activity="left"}', value: 1 }
+          - { labels: '{alertname="QuorateQueueWithoutWorker", activity="never"}', value: 1 }
+  - interval: 1m
+    input_series:
       - { series: 'quorate_keyspace_copies_missing{job="quorate", keyspace="good"}', values: 0+0x10 }
       - { series: 'quorate_keyspace_copies_missing{job="quorate", keyspace="bad"}', values: 2+0x10 }
       - { series: 'quorate_keyspace_copies_missing{job="quorate", keyspace="chain"}', values: 1+0x10 }

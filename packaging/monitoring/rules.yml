@@ -122,6 +122,18 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} dropped lines of its audit log. Check its disk, and who causes so many lines."
+      - alert: QuorateWorkflowFailing
+        expr: sum by (job, machine, region, account) (quorate_workflow_executions_recently_failed{job=~"quorate.*"}) / sum by (job, machine, region, account) (quorate_workflow_executions_recently_ended{job=~"quorate.*"}) > 0.25
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the recent executions of the workflow {{ $labels.machine }} have failed or timed out. `quorate workflow list {{ $labels.machine }}` has them."
+      - alert: QuorateQueueWithoutWorker
+        expr: max by (job, activity, region, account) (quorate_workflow_queue_age_seconds{job=~"quorate.*"}) > 300 unless min by (job, activity, region, account) (quorate_workflow_queue_last_poll_age_seconds{job=~"quorate.*"}) < 300
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Tasks of the activity {{ $labels.activity }} have waited for {{ $value | humanizeDuration }}, and no worker asks for one. Start a worker in the region {{ $labels.region }}."
       - alert: QuorateCompensationParked
         expr: max by (job) (quorate_workflow_executions_parked{job=~"quorate.*"}) > 0
         for: 1m

@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import expect
 from proxy.test_services import Operator
 from rig import HOST, Cluster, free_port, until
-from workflows.states import StepFunctions, sequence
+from workflows.states import StepFunctions, sequence, task
 from workflows.test_stops import FOR_EVER, claim, finish, undoable
 
 #: While a chain loses a member, a check of health or a list may time out.
@@ -123,6 +123,18 @@ def test_the_overview_leads_to_a_service_a_compensation_and_a_backup_that_need_h
         expect(tab.link("The last backup of node 1 has failed")).to_have_attribute("href", "#/backups")
         tab.link("The service web has no healthy target").click()
         tab.shows("its health check fails")
+
+
+def test_the_overview_leads_to_a_workflow_that_fails_and_to_a_queue_without_workers(binary, folder, visit):
+    cluster = Cluster(binary, folder, 1, settings="[workflows]\nstuck_after_ms = 1000").up()
+    api = StepFunctions(cluster)
+    api.begin(api.create("payments", sequence({"Type": "Fail"})), "refused")
+    api.begin(api.create("parcels", sequence(task("pack")), "pack"), "first")
+    tab = visit(cluster[0].url)
+    expect(tab.link("No worker asks for tasks of pack")).to_have_attribute("href", "#/workflows?view=queues")
+    expect(tab.card("Health")).to_contain_text("1 of 1 executions failed or timed out")
+    tab.link("The workflow payments fails").click()
+    tab.shows("refused")
 
 
 def test_the_overview_vouches_only_for_what_it_knows(node, visit):

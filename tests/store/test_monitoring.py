@@ -9,6 +9,7 @@ import urllib.parse
 import pytest
 from rig import HOST, PATIENCE_S, ROOT, Client, Cluster, Process, RefusedError, free_port, run, until
 from rig.programs import from_conda, from_debian
+from workflows.states import ARN, sequence, task
 
 FILES = ROOT / "packaging/monitoring"
 QUERIES = [target["expr"] for panel in json.loads((FILES / "dashboard.json").read_text())["panels"] for target in panel["targets"]]
@@ -46,10 +47,21 @@ def node(binary, folder, ca, probe, systemd):
     return node
 
 
+@pytest.fixture
+def workflow(node, folder):
+    """An execution of which a worker has done the task."""
+    (folder / "one.json").write_text(json.dumps(sequence(task("one"))))
+    node.quorate("workflow", "create", "one", folder / "one.json")
+    node.quorate("workflow", "start", "one")
+    taken = node.do("POST /", {"activityArn": f"{ARN}:activity:one"}, {"X-Amz-Target": "AWSStepFunctions.GetActivityTask"}).json()
+    node.do("POST /", {"taskToken": taken["taskToken"], "output": "{}"}, {"X-Amz-Target": "AWSStepFunctions.SendTaskSuccess"})
+
+
 def test_a_node_tells_systemd_that_it_serves(node, systemd):
     until("it says so", lambda: systemd.recv(1024) == b"READY=1\nWATCHDOG=1\nSTATUS=serving\n")
 
 
+@pytest.mark.usefixtures("workflow")
 def test_a_node_exports_every_metric_of_the_alerts_and_the_dashboard(node, probe):
     expressions = QUERIES + re.findall(r"expr: (.*)", (FILES / "rules.yml").read_text())
     for name in sorted(set(re.findall(r"\b(?:quorate|etcd|process|grpc_server)_\w+", " ".join(expressions)))):
@@ -62,6 +74,7 @@ def test_the_alerts_fire_as_their_own_tests_say():
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("workflow")
 def test_prometheus_finds_data_for_each_query_of_the_dashboard(folder, node, probe):
     prometheus = Client("", f"{HOST}:{free_port()}")
     job = {"job_name": "quorate", "scrape_interval": "1s", "static_configs": [{"targets": [probe.address]}]}

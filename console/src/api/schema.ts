@@ -307,6 +307,8 @@ export type ClusterStatus = {
   alarms: Array<KeyspaceAlarm>;
   parked_executions: number;
   stuck_executions: number;
+  failing_machines: Array<MachineEnds>;
+  unserved_queues: Array<UnservedQueue>;
   branches_in_doubt: number;
   system: Array<number>;
   system_answered: Array<number>;
@@ -999,6 +1001,12 @@ export type Login = {
 export type MachineCounts = {
   stateMachineArn: string;
   counts: StatusCounts;
+};
+
+export type MachineEnds = {
+  machine: string;
+  ended: Int;
+  failed: Int;
 };
 
 export type MachinePage = {
@@ -1993,6 +2001,12 @@ export type UnfitRow = {
   is_fault: boolean;
   halts: boolean;
   message: string;
+};
+
+export type UnservedQueue = {
+  activity: string;
+  tasks: Int;
+  age_ms: number;
 };
 
 export type UpdatedAlias = {

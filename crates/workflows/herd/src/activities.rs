@@ -75,7 +75,7 @@ impl Activities {
         wait: Duration,
     ) -> Result<Option<Claimed>, Error> {
         let activity = Id::of(activity_arn);
-        let _poller = self.pollers.poller(activity, worker.clone());
+        let _poller = self.pollers.poller(activity, activity_arn, worker.clone());
         let (until, polling) = (Instant::now() + wait, self.board.polling(activity));
         let (mut skip, mut backoff) = (0, BACKOFF);
         loop {

@@ -6,7 +6,7 @@
 //! An execution whose last step seems to lie in the future has a *lead*: the clock of that step was ahead of this node's. The time of the
 //! execution goes on from there, so its timers fire after their lengths, and not when this node's clock has caught up.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -44,7 +44,33 @@ pub struct Counts {
 }
 
 /// A task in the queue of an activity: its place, its execution and its id.
-type Queued = (u64, Id, TaskId);
+type Queued = (Place, Id, TaskId);
+
+/// The place of a task in its queue.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    order: u64,
+    /// The time of the step in which this node first saw the task.
+    since: Millis,
+}
+
+/// A task of an execution that waits for a worker.
+#[derive(Clone)]
+struct Offer {
+    task: TaskId,
+    activity: Id,
+    /// The offers in one queue share it.
+    activity_arn: Arc<str>,
+    place: Place,
+}
+
+/// The tasks that wait in one queue.
+pub(crate) struct Backlog {
+    pub activity_arn: Arc<str>,
+    pub len: u64,
+    /// Since when the next one waits.
+    pub since: Millis,
+}
 
 #[derive(Default)]
 pub(crate) struct Board(Mutex<State>);
@@ -82,8 +108,7 @@ struct Entry {
     timing: Option<Timing>,
     lead: Millis,
     suspect_since: Option<Millis>,
-    /// Each task with its activity and its place in that queue.
-    tasks: Box<[(TaskId, Id, u64)]>,
+    offers: Box<[Offer]>,
 }
 
 #[derive(Clone, Copy)]
@@ -94,6 +119,8 @@ struct Timing {
 
 #[derive(Default)]
 struct Queue {
+    /// `None` until it has had a task.
+    activity_arn: Option<Arc<str>>,
     tasks: BTreeSet<Queued>,
     arrival: Arc<Notify>,
 }
@@ -221,9 +248,14 @@ impl Board {
         taken
     }
 
-    /// How many tasks of an activity wait for a worker.
-    pub fn queued(&self, activity: Id) -> u64 {
-        lock(&self.0).queues.get(&activity).map_or(0, |queue| queue.tasks.len() as u64)
+    /// The tasks of an activity that wait for a worker, if any do.
+    pub fn backlog(&self, activity: Id) -> Option<Backlog> {
+        lock(&self.0).queues.get(&activity)?.backlog()
+    }
+
+    /// The same for all activities.
+    pub fn backlogs(&self) -> BTreeMap<Id, Backlog> {
+        lock(&self.0).queues.iter().filter_map(|(activity, queue)| Some((*activity, queue.backlog()?))).collect()
     }
 
     /// Ends a claim. If the task still waits for a worker, it returns to its queue.
@@ -231,10 +263,8 @@ impl Board {
         let mut state = lock(&self.0);
         state.claiming.remove(&(id, task));
         let entry = shard.and_then(|shard| state.shard(shard).entries.get(&id));
-        if let Some(&(_, activity, place)) =
-            entry.and_then(|entry| entry.tasks.iter().find(|(known, ..)| *known == task))
-        {
-            state.enqueue(activity, (place, id, task));
+        if let Some(offer) = entry.and_then(|entry| entry.offers.iter().find(|offer| offer.task == task)).cloned() {
+            state.enqueue(id, &offer);
         }
     }
 
@@ -290,9 +320,9 @@ impl State {
             self.calling -= u64::from(due == 0);
         }
         self.concerns.on_agenda(id, revision, old.as_ref().and_then(|old| old.suspect_since), agenda.as_ref());
-        let old_tasks = old.map(|old| old.tasks).unwrap_or_default();
-        for &(task, activity, place) in &old_tasks {
-            self.dequeue(activity, &(place, id, task));
+        let old_offers = old.map(|old| old.offers).unwrap_or_default();
+        for offer in &old_offers {
+            self.dequeue(offer.activity, &(offer.place, id, offer.task));
         }
         if agenda.as_ref().is_none_or(|agenda| agenda.has_ended)
             && let Some(waiting) = self.ends.get(&id)
@@ -300,19 +330,24 @@ impl State {
             waiting.notify_waiters();
         }
         let Some(agenda) = agenda else { return };
-        let places: HashMap<_, _> = old_tasks.iter().map(|(task, _, place)| (*task, *place)).collect();
-        let mut tasks = Vec::with_capacity(agenda.activities.len());
+        let places: HashMap<_, _> = old_offers.iter().map(|offer| (offer.task, offer.place)).collect();
+        let since = agenda.stepped.map_or(now, |stepped| stepped.min(now));
+        let mut offers = Vec::with_capacity(agenda.activities.len());
         for (task, arn) in &agenda.activities {
             self.queued_count += 1;
-            let (activity, place) = (Id::of(arn), places.get(task).copied().unwrap_or(self.queued_count));
-            tasks.push((*task, activity, place));
+            let place = places.get(task).copied().unwrap_or(Place { order: self.queued_count, since });
+            let activity = Id::of(arn);
+            let shared_arn = self.queues.get(&activity).and_then(|queue| queue.activity_arn.clone());
+            let activity_arn = shared_arn.unwrap_or_else(|| arn.as_str().into());
+            let offer = Offer { task: *task, activity, activity_arn, place };
             if !self.claiming.contains(&(id, *task)) {
-                self.enqueue(activity, (place, id, *task));
+                self.enqueue(id, &offer);
             }
+            offers.push(offer);
         }
         let timing = agenda.due.map(|due| Timing { due, stepped: agenda.stepped.unwrap_or(0) });
         let (due, suspect_since) = (agenda.has_calls.then_some(0), agenda.suspect_since());
-        let mut entry = Entry { revision, due, timing, lead: 0, suspect_since, tasks: tasks.into() };
+        let mut entry = Entry { revision, due, timing, lead: 0, suspect_since, offers: offers.into() };
         entry.measure(now);
         let due = entry.due;
         self.calling += u64::from(due == Some(0));
@@ -324,9 +359,10 @@ impl State {
         }
     }
 
-    fn enqueue(&mut self, activity: Id, task: Queued) {
-        let queue = self.queues.entry(activity).or_default();
-        queue.tasks.insert(task);
+    fn enqueue(&mut self, id: Id, offer: &Offer) {
+        let queue = self.queues.entry(offer.activity).or_default();
+        queue.activity_arn.get_or_insert_with(|| Arc::clone(&offer.activity_arn));
+        queue.tasks.insert((offer.place, id, offer.task));
         queue.arrival.notify_one();
     }
 
@@ -343,6 +379,13 @@ impl State {
         if self.queues.get(&activity).is_some_and(is_unused) {
             self.queues.remove(&activity);
         }
+    }
+}
+
+impl Queue {
+    fn backlog(&self) -> Option<Backlog> {
+        let (next, ..) = self.tasks.first()?;
+        Some(Backlog { activity_arn: self.activity_arn.clone()?, len: self.tasks.len() as u64, since: next.since })
     }
 }
 

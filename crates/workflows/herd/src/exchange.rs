@@ -173,7 +173,11 @@ impl Exchanges {
         let Exchange { worker, reports, activities, tasks_max, wait } = exchange;
         let asked = activities.iter().filter(|_| tasks_max > 0);
         let queues: Vec<Id> = asked.map(Id::of).collect();
-        let _pollers: Vec<_> = queues.iter().map(|queue| self.pollers.poller(*queue, worker.clone())).collect();
+        let _pollers: Vec<_> = queues
+            .iter()
+            .zip(&activities)
+            .map(|(queue, arn)| self.pollers.poller(*queue, arn, worker.clone()))
+            .collect();
         let claimant = Arc::new(Claimant { worker, activities });
         if reports.is_empty() {
             let assignments = self.wait_for_tasks(&claimant, &queues, tasks_max, wait).await;

@@ -22,6 +22,7 @@ use crate::host::Evaluator;
 use crate::monitor::Monitor;
 use crate::operations::Operations;
 use crate::outages::Pulse;
+use crate::outcomes::Outcomes;
 use crate::placement::Placement;
 use crate::places::Places;
 use crate::pollers::Pollers;
@@ -67,7 +68,7 @@ pub struct Roles {
     pub counter: Arc<Counter>,
     /// Finds task tokens in texts.
     pub tokens: Arc<Tokens>,
-    /// Tells how many executions run, and which of them need a person.
+    /// Tells how many executions run, how they end, and which of them need a person.
     pub monitor: Arc<Monitor>,
     /// Knows when workers last polled at this node.
     pub pollers: Arc<Pollers>,
@@ -93,6 +94,7 @@ impl Herd {
         let board = Arc::<Board>::default();
         let pulse = Arc::<Pulse>::default();
         let cache = Arc::<Mutex<RecordCache>>::default();
+        let outcomes = Arc::<Outcomes>::default();
         let time = Arc::new(Timekeeper {
             cluster: cluster.clone(),
             board: board.clone(),
@@ -119,6 +121,7 @@ impl Herd {
             programs: programs.clone(),
             records: records.clone(),
             cache,
+            outcomes: outcomes.clone(),
             turns: Turns::default(),
             background: Semaphore::new(BACKGROUND_STEPS_MAX),
         });
@@ -131,8 +134,9 @@ impl Herd {
             board: board.clone(),
             time: time.clone(),
             records: records.clone(),
+            outcomes,
         });
-        let pollers = Arc::new(Pollers { board: board.clone(), seen: Mutex::default() });
+        let pollers = Arc::new(Pollers { board: board.clone(), time: time.clone(), seen: Mutex::default() });
         let activities = Arc::new(Activities {
             cluster: cluster.clone(),
             board: board.clone(),

@@ -40,6 +40,7 @@
 //! | `clock`, `timekeeper` | the wall clock without its short jumps; the time of the node and of each execution |
 //! | `operations`, `queues` | operations with an id or resources, across executions; in which order they begin |
 //! | `concerns`, `monitor` | which executions are parked or stuck; reads their reasons, and tells a person |
+//! | `outcomes` | how many executions of each state machine have started and ended here, and how |
 //! | `tokens` | finds task tokens in a text |
 //! | `expiry` | removes executions some time after their end |
 //! | `unused` | answers reads while the cluster has no workflows |
@@ -55,9 +56,10 @@
 //! activities backfill children expiry
 //! monitor (operations queues) step
 //! count records search
-//! parts placement pollers stream timekeeper
+//! pollers
+//! parts placement stream timekeeper
 //! board
-//! catalog concerns filter program record_cache unused
+//! catalog concerns filter outcomes program record_cache unused
 //! (record spool callers summary) host
 //! terms
 //! (store group_commit)
@@ -92,6 +94,7 @@ mod layout;
 mod monitor;
 mod operations;
 mod outages;
+mod outcomes;
 mod parts;
 mod placement;
 mod places;
@@ -138,6 +141,7 @@ pub use herd::{Herd, Roles};
 pub use host::Evaluator;
 pub use monitor::Monitor;
 pub use operations::Operations;
+pub use outcomes::{DURATION_BOUNDS_MS, ENDS, Ends, MachineCounts};
 pub use placement::Placement;
 pub use pollers::{Pollers, Queue};
 pub use program::{Program, Programs};

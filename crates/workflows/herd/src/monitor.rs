@@ -10,6 +10,7 @@ use quorate_timing::duration::approximate;
 use crate::board::Board;
 use crate::concerns::ROUND_READS_MAX;
 use crate::layout::Id;
+use crate::outcomes::{MachineCounts, Outcomes};
 use crate::records::Records;
 use crate::time::sleep;
 use crate::timekeeper::Timekeeper;
@@ -18,12 +19,13 @@ use crate::{Cluster, Concern, Concerned, Counts, Error, Summary};
 /// How often a node looks for such executions.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Tells how many executions run, and which of them need a person.
+/// Tells how many executions run, how they end, and which of them need a person.
 pub struct Monitor {
     pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) board: Arc<Board>,
     pub(crate) time: Arc<Timekeeper>,
     pub(crate) records: Arc<Records>,
+    pub(crate) outcomes: Arc<Outcomes>,
 }
 
 impl Monitor {
@@ -31,6 +33,12 @@ impl Monitor {
     #[must_use]
     pub fn counts(&self) -> Counts {
         self.board.counts()
+    }
+
+    /// What this node has counted, by the ARN of the state machine. Those beyond a limit count together, under the empty text.
+    #[must_use]
+    pub fn machines(&self) -> Vec<(String, MachineCounts)> {
+        self.outcomes.counts(self.time.now())
     }
 
     /// All executions of this concern that `is_wanted` accepts, in no particular order.

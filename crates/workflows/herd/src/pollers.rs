@@ -1,23 +1,31 @@
 //! What this node has seen of the workers of each activity, so that a person can tell a slow worker from a missing one. It is only in
 //! memory: a write for each poll would double the cost of an idle worker.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::board::Board;
+use quorate_states_language::time::Millis;
+
+use crate::board::{Backlog, Board};
 use crate::layout::Id;
 use crate::lock;
 use crate::time::Instant;
+use crate::timekeeper::Timekeeper;
 
 /// Of how many activities a node remembers the last poll.
 const ACTIVITIES_MAX: usize = 10_000;
+/// How many activities have metrics at a node: first those whose tasks have waited longest, then those with the latest polls.
+const LISTED_MAX: usize = 200;
 
 /// The queue of an activity, as one node sees it.
 #[derive(Clone, Debug, Default)]
 pub struct Queue {
     /// How many tasks of the cluster wait for a worker.
     pub queued: u64,
+    /// How long the next of them has waited.
+    pub age: Duration,
     /// How many polls wait at this node.
     pub pollers: u64,
     /// How long ago a poll was last at this node, if one was since its start.
@@ -27,6 +35,7 @@ pub struct Queue {
 }
 
 pub(crate) struct Seen {
+    activity_arn: Box<str>,
     waiting: u64,
     at: Instant,
     worker: Option<String>,
@@ -41,6 +50,7 @@ pub(crate) struct Poller<'p> {
 /// Knows when workers last polled at this node.
 pub struct Pollers {
     pub(crate) board: Arc<Board>,
+    pub(crate) time: Arc<Timekeeper>,
     pub(crate) seen: Mutex<BTreeMap<Id, Seen>>,
 }
 
@@ -49,16 +59,28 @@ impl Pollers {
     #[must_use]
     pub fn queue(&self, activity_arn: &str) -> Queue {
         let activity = Id::of(activity_arn);
-        let queued = self.board.queued(activity);
-        let all = lock(&self.seen);
-        let Some(Seen { waiting, at, worker }) = all.get(&activity) else {
-            return Queue { queued, ..Queue::default() };
-        };
-        let ago = if *waiting > 0 { Duration::ZERO } else { at.elapsed() };
-        Queue { queued, pollers: *waiting, last_poll: Some(ago), worker: worker.clone() }
+        let (backlog, now) = (self.board.backlog(activity), self.time.now());
+        Queue::of(backlog.as_ref(), lock(&self.seen).get(&activity), now)
     }
 
-    pub(crate) fn poller(&self, activity: Id, worker: Option<String>) -> Poller<'_> {
+    /// The queues that have tasks, or for which workers have asked this node, by the ARN of their activity. The list has a limit.
+    #[must_use]
+    pub fn queues(&self) -> Vec<(String, Queue)> {
+        let (backlogs, now) = (self.board.backlogs(), self.time.now());
+        let seen = lock(&self.seen);
+        let with_tasks = backlogs.iter().map(|(id, backlog)| (&*backlog.activity_arn, Some(backlog), seen.get(id)));
+        let without = seen.iter().filter(|(id, _)| !backlogs.contains_key(id));
+        let mut all: Vec<_> =
+            with_tasks.chain(without.map(|(_, seen)| (&*seen.activity_arn, None, Some(seen)))).collect();
+        all.sort_by_key(|(_, backlog, seen)| match backlog {
+            Some(backlog) => (backlog.since, Reverse(None)),
+            None => (Millis::MAX, Reverse(seen.map(|seen| (seen.waiting > 0, seen.at)))),
+        });
+        all.truncate(LISTED_MAX);
+        all.into_iter().map(|(arn, backlog, seen)| (arn.to_owned(), Queue::of(backlog, seen, now))).collect()
+    }
+
+    pub(crate) fn poller(&self, activity: Id, activity_arn: &str, worker: Option<String>) -> Poller<'_> {
         let mut all = lock(&self.seen);
         if all.len() >= ACTIVITIES_MAX && !all.contains_key(&activity) {
             let idle = all.iter().filter(|(_, seen)| seen.waiting == 0);
@@ -66,9 +88,23 @@ impl Pollers {
                 all.remove(&oldest);
             }
         }
-        let waiting = all.get(&activity).map_or(0, |seen| seen.waiting) + 1;
-        all.insert(activity, Seen { waiting, at: Instant::now(), worker });
+        let at = Instant::now();
+        let first = || Seen { activity_arn: activity_arn.into(), waiting: 0, at, worker: None };
+        let seen = all.entry(activity).or_insert_with(first);
+        (seen.waiting, seen.at, seen.worker) = (seen.waiting + 1, at, worker);
         Poller { pollers: self, activity }
+    }
+}
+
+impl Queue {
+    fn of(backlog: Option<&Backlog>, seen: Option<&Seen>, now: Millis) -> Self {
+        Self {
+            queued: backlog.map_or(0, |backlog| backlog.len),
+            age: Duration::from_millis(backlog.map_or(0, |backlog| now.saturating_sub(backlog.since))),
+            pollers: seen.map_or(0, |seen| seen.waiting),
+            last_poll: seen.map(|seen| if seen.waiting > 0 { Duration::ZERO } else { seen.at.elapsed() }),
+            worker: seen.and_then(|seen| seen.worker.clone()),
+        }
     }
 }
 

@@ -15,6 +15,7 @@ use tokio::sync::{OwnedMutexGuard, Semaphore};
 use crate::board::Board;
 use crate::host::{Evaluator, offload};
 use crate::layout::{self, Id};
+use crate::outcomes::{Counted, Outcomes};
 use crate::placement::{Place, Placement};
 use crate::program::{Parsed, Programs};
 use crate::record::Agenda;
@@ -109,6 +110,7 @@ pub struct Steps {
     pub(crate) programs: Arc<Programs>,
     pub(crate) records: Arc<Records>,
     pub(crate) cache: Arc<Mutex<RecordCache>>,
+    pub(crate) outcomes: Arc<Outcomes>,
     pub(crate) turns: Turns,
     /// A timer or a call takes a permit before its step.
     pub(crate) background: Semaphore,
@@ -156,9 +158,10 @@ impl Steps {
             };
             let indexed = record.indexed();
             let writes = record.writes(None, &indexed, &step.events);
-            (record, indexed.agenda, writes)
+            let counted = Counted { has_started: true, has_ended: record.has_ended(), retries: step.retries };
+            (record, indexed.agenda, writes, counted)
         };
-        let (mut record, agenda, mut writes) = self.evaluate(parsed, now, version, bytes, work).await?;
+        let (mut record, agenda, mut writes, counted) = self.evaluate(parsed, now, version, bytes, work).await?;
         let has_program = written(Span::Key(layout::program(program_id)), Comparison::Greater, Revision(0));
         let mut conditions = vec![is_at(&layout::record(id), Revision(0)), has_program];
         let mut assumes_stored_program = true;
@@ -168,7 +171,7 @@ impl Steps {
                 Ok(Some((shard, revision))) => {
                     record.shard = shard.index;
                     record.revision = revision;
-                    self.board.count_step();
+                    self.count_step(&record, counted);
                     self.note_step(shard.index, &record, agenda);
                     return Ok(Started::New(record));
                 }
@@ -178,6 +181,9 @@ impl Steps {
             }
             if let Some(found) = self.records.load_by_id(id).await.map_err(|error| unknown.clone().unwrap_or(error))? {
                 let is_this = found.execution.describe_briefly().start.token_prefix == token_prefix;
+                if is_this {
+                    self.count_step(&record, counted);
+                }
                 return Ok(if is_this { Started::New(found) } else { Started::Existing(found) });
             }
             if assumes_stored_program {
@@ -280,7 +286,7 @@ impl Steps {
                 record.upgrade_claims(step);
                 let outcome = change(&mut record, step);
                 if outcome.is_err() {
-                    return (record, outcome, before.agenda, Vec::new());
+                    return (record, outcome, before.agenda, Vec::new(), Counted::default());
                 }
                 assert!(step.now >= record.stepped, "the time of an execution never goes back");
                 assert!(step.version >= record.version, "a step never stores a record in an earlier version");
@@ -289,16 +295,24 @@ impl Steps {
                 record.drop_ended_claims();
                 let indexed = record.indexed();
                 let writes = record.writes(Some(&before), &indexed, &step.events);
-                (record, outcome, indexed.agenda, writes)
+                let has_ended = record.has_ended() && before.summary != indexed.summary;
+                (
+                    record,
+                    outcome,
+                    indexed.agenda,
+                    writes,
+                    Counted { has_started: false, has_ended, retries: step.retries },
+                )
             };
-            let (mut record, outcome, agenda, writes) = self.evaluate(parsed, now, version, bytes, work).await?;
+            let (mut record, outcome, agenda, writes, counted) =
+                self.evaluate(parsed, now, version, bytes, work).await?;
             if outcome.is_ok() {
                 let Some(revision) = shard.write_step(is_at(&layout::record(id), record.revision), writes).await?
                 else {
                     continue;
                 };
                 record.revision = revision;
-                self.board.count_step();
+                self.count_step(&record, counted);
             } else if is_cached {
                 continue; // only the stored record can refuse
             }
@@ -306,6 +320,11 @@ impl Steps {
             return Ok(Some((record, outcome)));
         }
         Err(contended())
+    }
+
+    fn count_step(&self, record: &Record, counted: Counted) {
+        self.board.count_step();
+        self.outcomes.count(record, counted, self.time.now());
     }
 
     /// Tells the board of a record, and keeps its parts. Keeps the record, too, if a worker is likely to take its next step soon.
@@ -335,7 +354,7 @@ impl Steps {
         let mut host = self.evaluator.host();
         let run = move || {
             let definition = &parsed.definition;
-            let result = work(&mut Step { definition, now, version, host: &mut host, events: Vec::new() });
+            let result = work(&mut Step { definition, now, version, host: &mut host, events: Vec::new(), retries: 0 });
             host.vouch(result)
         };
         if is_short { run() } else { offload(run).await? }

@@ -71,7 +71,7 @@ impl World<'_> {
 
     fn step<T>(&mut self, now: Millis, history: &mut Vec<String>, work: impl FnOnce(&mut Step) -> T) -> T {
         let (definition, version) = (self.definition, Version::NEWEST);
-        let mut step = Step { definition, now, version, host: &mut *self.host, events: Vec::new() };
+        let mut step = Step { definition, now, version, host: &mut *self.host, events: Vec::new(), retries: 0 };
         let result = work(&mut step);
         let events = step.events;
         // A step without events counts, too, so that every loop ends.

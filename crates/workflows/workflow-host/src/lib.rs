@@ -5,6 +5,7 @@
 //! | `stores` | internal keyspaces as the engine's shards |
 //! | `placement` | the nodes of each shard |
 //! | `shards` | lists and adds shards |
+//! | `metrics` | the metrics of the cluster, of each state machine and of each activity |
 //! | `dispatch` | hands the engine's calls to the API or to `tasks` |
 //! | `caller` | the permissions of a request or a task |
 //! | `review` | the tasks of a definition that cannot run |
@@ -13,7 +14,7 @@
 //! The layers of rooms, highest first:
 //!
 //! ```text
-//! dispatch shards
+//! dispatch metrics shards
 //! caller
 //! review
 //! tasks
@@ -26,6 +27,7 @@
 
 mod caller;
 mod dispatch;
+mod metrics;
 mod placement;
 mod review;
 mod shards;
@@ -40,8 +42,8 @@ use futures_util::future::{BoxFuture, LocalBoxFuture};
 use quorate_control::swami::roles::Roles;
 use quorate_frontend::Frontend;
 use quorate_frontend::auth::Caller;
-use quorate_herd::Herd;
 pub use quorate_herd::Queue;
+use quorate_herd::{Counts, Herd, MachineCounts};
 use quorate_jsonata::Sandbox;
 use quorate_metrics::Page;
 use quorate_node::config::{Config, WorkflowsConfig};
@@ -97,6 +99,18 @@ struct Engine {
     herd: Herd,
     tasks: Arc<NodeTasks>,
     _stop: oneshot::Sender<()>,
+}
+
+/// What a node has seen of executions and workers.
+pub struct Monitored {
+    /// Of the whole cluster.
+    pub counts: Counts,
+    /// By the ARN of the state machine.
+    pub machines: Vec<(String, MachineCounts)>,
+    /// By the ARN of the activity.
+    pub queues: Vec<(String, Queue)>,
+    /// After how long without progress an execution is stuck.
+    pub stuck_after: Duration,
 }
 
 /// A request of the Step Functions API.
@@ -212,26 +226,19 @@ impl Workflows {
 
     /// Adds the metrics to the page for Prometheus.
     pub fn put_metrics(&self, page: &mut Page) {
-        let counts = self.started().map(|engine| engine.herd.monitor.counts()).unwrap_or_default();
-        page.gauge("quorate_workflow_executions_running", "Unfinished executions of the cluster.", counts.running);
-        let help = "Executions of the cluster whose compensation waits for a person.";
-        page.gauge("quorate_workflow_executions_parked", help, counts.parked);
-        let help = "Executions of the cluster that have made no progress for `stuck_after_ms`.";
-        page.gauge("quorate_workflow_executions_stuck", help, counts.stuck);
-        page.gauge("quorate_workflow_tasks_queued", "Tasks that wait for a worker.", counts.queued);
-        page.counter("quorate_workflow_steps_total", "Steps of executions that this node committed.", counts.steps);
+        metrics::put(self.started().map(|engine| &engine.herd), page);
     }
 
-    /// How many executions of the cluster wait for a person, as far as this node knows. Asking does not start the engine.
+    /// What this node has seen of executions and workers. Asking does not start the engine, and gives `None` until it runs.
     #[must_use]
-    pub fn parked_count(&self) -> u64 {
-        self.started().map_or(0, |engine| engine.herd.monitor.counts().parked)
-    }
-
-    /// How many executions of the cluster have made no progress for a set time, as far as this node knows.
-    #[must_use]
-    pub fn stuck_count(&self) -> u64 {
-        self.started().map_or(0, |engine| engine.herd.monitor.counts().stuck)
+    pub fn monitored(&self) -> Option<Monitored> {
+        let herd = &self.started()?.herd;
+        Some(Monitored {
+            counts: herd.monitor.counts(),
+            machines: herd.monitor.machines(),
+            queues: herd.pollers.queues(),
+            stuck_after: herd.cluster.stuck_after(),
+        })
     }
 
     /// Starts no more calls, and lets those under way finish, until `stop_grace_ms` after `told`: the time when the node was told to stop.

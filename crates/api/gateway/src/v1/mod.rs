@@ -119,7 +119,10 @@ pub(super) use request::read_body;
 use request::{Head, IDEMPOTENCY_KEY};
 use route::{Route, Waits, parameter};
 pub use settings::{NewValue, PATH as SETTINGS_PATH};
-pub use status::{CanLose, ChainReport, Chains, Condition, MemberReport, OwnRows, PATH as STATUS_PATH, ZoneLoss};
+pub use status::{
+    CanLose, ChainReport, Chains, Condition, MachineEnds, MemberReport, OwnRows, PATH as STATUS_PATH, UnservedQueue,
+    WorkflowTroubles, ZoneLoss,
+};
 pub use time::{PATH as TIME_PATH, TimeRow};
 pub use traces::{NewTrace, PATH as TRACES_PATH, TraceList};
 pub use trust::{AcceptedTicket, CaStatus, NewTicket};

@@ -8,11 +8,11 @@ use http::Method;
 use quorate_command_line::{Line, Output, Remote, Table, left, node_number, right, say};
 use quorate_gateway::v1::{
     CHAINS_PATH, CanLose, ChainList, ChainReport, Chains, Condition, Copies, KEYSPACES_PATH, KeyspaceList, Length,
-    MemberReport, NewHead, OwnRows, STATUS_PATH,
+    MemberReport, NewHead, OwnRows, STATUS_PATH, WorkflowTroubles,
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use super::status::can_lose;
+use super::status::{can_lose, workflows};
 
 /// The keyspace with the number 0, which every cluster has.
 const DEFAULT_KEYSPACE: &str = "default";
@@ -229,6 +229,16 @@ async fn completed(remote: &Remote, list: &ChainList, status: Option<Chains>, an
 /// How long a node may take for the status of all: it waits for a gathering that is under way, for the others, and for the `_system` log.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// What a verdict needs of a node's status.
+#[derive(Deserialize)]
+struct Told {
+    #[serde(flatten)]
+    chains: Chains,
+    /// `None` from a node of an earlier release.
+    #[serde(flatten)]
+    workflows: Option<WorkflowTroubles>,
+}
+
 /// What `quorate status` says about one cluster.
 #[derive(Default)]
 pub(super) struct Verdict {
@@ -242,7 +252,8 @@ pub(super) async fn verdict(remote: &Remote, patience: Duration, lists: &[(&Stri
     let newest = lists.iter().max_by_key(|(_, list)| (!is_of_outsider(list), list.revision));
     let Some(&(endpoint, list)) = newest else { return Verdict::default() };
     let patient = Remote { timeout: patience.min(STATUS_TIMEOUT), ..remote.clone() };
-    let status = patient.http_each(slice::from_ref(endpoint), &fresh_status_path()).await.pop().flatten();
+    let told = patient.http_each::<Told>(slice::from_ref(endpoint), &fresh_status_path()).await.pop().flatten();
+    let (status, troubles) = told.map(|told| (Some(told.chains), told.workflows)).unwrap_or_default();
     // An endpoint may be another address of a node than the registered one.
     let answered: Vec<_> = lists.iter().map(|(_, list)| *list).collect();
     let (chains, names) = tokio::join!(completed(remote, list, status, &answered), KeyspaceNames::ask(remote));
@@ -274,6 +285,7 @@ pub(super) async fn verdict(remote: &Remote, patience: Duration, lists: &[(&Stri
     let faults = chains.picture.unfit.iter().filter(|unfit| unfit.is_fault && !is_advised(&unfit.message));
     warnings.extend(faults.map(|unfit| unfit.message.clone()).chain(detours(&chains)));
     warnings.extend(of_losses);
+    warnings.extend(troubles.iter().flat_map(workflows::warnings));
     Verdict { warnings, can_lose: chains.can_lose }
 }
 

@@ -338,7 +338,7 @@ fn arn_prefix() -> String {
 }
 
 /// `kind` is `stateMachine`, `execution` or `activity`.
-fn arn(kind: &str, name: &str) -> String {
+pub(crate) fn arn(kind: &str, name: &str) -> String {
     if name.starts_with("arn:") { name.into() } else { format!("{}{kind}:{name}", arn_prefix()) }
 }
 

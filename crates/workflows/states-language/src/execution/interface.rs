@@ -81,6 +81,8 @@ pub struct Step<'a> {
     pub host: &'a mut dyn Host,
     /// The step appends its events.
     pub events: Vec<Event>,
+    /// The step counts the retries that it begins, which are no events.
+    pub retries: u64,
 }
 
 /// Whether an execution runs, or how it ended. An execution that compensates is running.

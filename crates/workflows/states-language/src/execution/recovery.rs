@@ -91,6 +91,7 @@ impl Run<'_, '_> {
         }
         let mut pause = fault::pause(retrier, retries[index]);
         retries[index] += 1;
+        self.step.retries += 1;
         if retrier.has_jitter {
             pause = self.step.host.random() % (pause + 1);
         }

@@ -117,6 +117,7 @@ impl Driver {
             version: Version::NEWEST,
             host: &mut Dice(1),
             events: Vec::new(),
+            retries: 0,
         };
         let stored = serde_json::to_string(&Execution::start(start, &mut step)).expect("an execution is JSON");
         let events = step.events;
@@ -139,6 +140,7 @@ impl Driver {
             version: self.version,
             host: &mut Dice(self.now),
             events: Vec::new(),
+            retries: 0,
         };
         execution.on(input, &mut step)?;
         self.events.append(&mut step.events);

@@ -128,6 +128,7 @@ impl World {
             version: Version::NEWEST,
             host: &mut Dice(0),
             events: Vec::new(),
+            retries: 0,
         };
         let execution = Execution::start(start(&json!({"items": [1, 2]})), &mut step);
         world.commit(&execution, &step.events).expect("the first events are in order");
@@ -379,6 +380,7 @@ impl World {
             version: Version::NEWEST,
             host: &mut Dice(0),
             events: Vec::new(),
+            retries: 0,
         };
         let outcome = execution.on(input, &mut step);
         let before = outcome.is_err().then(|| self.stored.clone());

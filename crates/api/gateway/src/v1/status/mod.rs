@@ -7,6 +7,7 @@ mod can_lose;
 mod chains;
 mod own;
 mod round_trips;
+mod workflows;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::zip;
@@ -41,6 +42,7 @@ use own::{NodeStatus, OwnStatus};
 use quorate_control::auth::Resource;
 pub(super) use round_trips::{Echo, RoundTrips};
 use round_trips::{RoundTripList, round_trips};
+pub use workflows::{MachineEnds, UnservedQueue, WorkflowTroubles};
 
 /// The path of the status.
 pub const PATH: &str = "/v1/status";
@@ -93,10 +95,8 @@ struct Status {
     unanswered: Vec<SilentNode>,
     /// The alarms that any node has in a keyspace that is awake.
     alarms: BTreeSet<KeyspaceAlarm>,
-    /// How many executions have a compensation that waits for a person.
-    parked_executions: u64,
-    /// How many executions have made no progress for `workflows.stuck_after_ms`.
-    stuck_executions: u64,
+    #[serde(flatten)]
+    workflows: WorkflowTroubles,
     /// How many branches of commits need a person.
     branches_in_doubt: usize,
     #[serde(flatten)]
@@ -243,8 +243,7 @@ impl Status {
             nodes: owns().map(placed).collect(),
             unanswered: answers.unanswered.clone(),
             alarms,
-            parked_executions: owns().map(|own| own.parked_executions).max().unwrap_or(0),
-            stuck_executions: owns().map(|own| own.stuck_executions).max().unwrap_or(0),
+            workflows: WorkflowTroubles::of(&Vec::from_iter(owns().map(|own| &own.workflows))),
             branches_in_doubt: owns().map(|own| own.branches_in_doubt).max().unwrap_or(0),
             chains,
         }

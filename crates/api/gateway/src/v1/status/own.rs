@@ -9,11 +9,11 @@ use quorate_node::figures::Rates;
 use quorate_node::keyspace::View;
 use quorate_node::metrics::resident_bytes;
 use quorate_node::mounts::Mount;
-use quorate_workflow_host::Workflows;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::chains::OwnRows;
+use super::workflows::OwnWorkflows;
 use crate::service::Services;
 use crate::survey::Question;
 use crate::v1::alarms::AlarmRow;
@@ -22,17 +22,16 @@ use crate::v1::alarms::AlarmRow;
 #[derive(Clone, Serialize, Deserialize)]
 pub(in crate::v1) struct HowAreYou {}
 
-/// The answer. It has at most two short rows for each keyspace.
+/// The answer. It has at most two short rows for each keyspace, and one for each state machine and activity that has metrics.
 #[derive(Serialize, Deserialize)]
 pub(in crate::v1) struct OwnStatus {
     pub node: NodeStatus,
     pub chains: OwnRows,
     /// By keyspace, for those that run here or have done so since the node started.
     pub stores: BTreeMap<u32, StoreStatus>,
+    #[serde(flatten)]
+    pub workflows: OwnWorkflows,
     /// Of the whole cluster, as far as this node knows.
-    pub parked_executions: u64,
-    #[serde(default)]
-    pub stuck_executions: u64,
     pub branches_in_doubt: usize,
 }
 
@@ -86,8 +85,7 @@ impl Question for HowAreYou {
             node: NodeStatus::of(frontend, place, health),
             chains: OwnRows::from(&list),
             stores,
-            parked_executions: services.workflows().map_or(0, Workflows::parked_count),
-            stuck_executions: services.workflows().map_or(0, Workflows::stuck_count),
+            workflows: services.workflows().map(OwnWorkflows::of).unwrap_or_default(),
             branches_in_doubt: frontend.metrics.branches_in_doubt.load(Ordering::Relaxed),
         })
     }

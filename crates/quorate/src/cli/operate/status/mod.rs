@@ -2,6 +2,7 @@
 
 pub(super) mod can_lose;
 mod clusters;
+pub(super) mod workflows;
 
 use std::collections::BTreeSet;
 use std::error::Error as _;
