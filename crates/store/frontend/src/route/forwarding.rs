@@ -49,7 +49,7 @@ pub(super) struct Forwarding<'f> {
     has_lost_connection: bool,
     /// Whether this node has stopped waiting for a silent or slow member. It does that once, since the request may be what has frozen the member.
     has_given_up: bool,
-    /// Whether the request came while this node was starting. The members may be starting too.
+    /// Whether the request came while this node was starting. The members of the default keyspace may be starting too.
     is_early: bool,
     /// When the request arrived, or when this node last gave up waiting for a member's answer.
     since: Instant,
@@ -110,7 +110,8 @@ impl<'f> Forwarding<'f> {
         }
         let is_moving = self.router.topology.state().moves.contains_key(&number);
         let mut may_succeed_later = is_moving || self.has_part(number);
-        let (mut is_connecting, mut was_declined) = (self.is_early, false);
+        // In other keyspaces, a member that is starting declines, and is asked again.
+        let (mut is_connecting, mut was_declined) = (self.is_early && number == 0, false);
         for peer in self.router.topology.others_with(number) {
             if was_declined && self.since.elapsed() < SILENT_SKIPPED_FOR && self.router.topology.is_silent(peer.node) {
                 continue;
