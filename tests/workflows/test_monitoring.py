@@ -61,7 +61,8 @@ def test_retries_redrives_timeouts_and_stops_each_count_once(api, cluster):
     answer("SendTaskFailure", error="Down")
     answer("SendTaskFailure", error="Down")
     assert ends(cluster, "retried") == [0, 1, 0, 0]
-    assert of_machine(cluster, "execution_duration_seconds_bucket", "retried", ',le="0.3"') == 0, "the retry waits for a second"
+    within = [of_machine(cluster, "execution_duration_seconds_bucket", "retried", f',le="{seconds}"') for seconds in ("0.3", "600")]
+    assert within == [0, 1], "the retry waits for a second"
     api.call("RedriveExecution", executionArn=execution)
     answer("SendTaskSuccess", output="{}")
     stopped = api.begin(machine, "second")
