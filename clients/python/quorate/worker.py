@@ -33,6 +33,7 @@ from .client import EXCHANGE_PATH, Client
 from .errors import Error, Unreachable, error_of, refusal
 from .node import ANSWER_WITHIN_S
 from .standby import Standby
+from .tracing import span_below
 
 #: How long a node holds a request without reports, in seconds. A stop waits for that request, so that no task is left with it.
 POLL_WAIT_S = 2.0
@@ -70,6 +71,8 @@ class Task:
     operation_id: str
     #: Set when the task has timed out or was stopped. The function is not interrupted, but its result does not count.
     cancelled: threading.Event = dataclasses.field(default_factory=threading.Event)
+    #: The W3C `traceparent` of this attempt, if its execution is traced. With OpenTelemetry installed, the function runs in a span below it.
+    trace_parent: str | None = None
 
 
 Function = Callable[[Any, Task], Any]
@@ -292,7 +295,8 @@ class Worker:
         # After an outage, a task may come to the worker that has it. Its next report confirms that claim, too.
         if task["taskToken"] in self._open:
             return
-        it = _Open(task["taskToken"], Task(task["operationId"]), function, task["input"], time.monotonic())
+        attempt = Task(task["operationId"], trace_parent=task.get("traceParent"))
+        it = _Open(task["taskToken"], attempt, function, task["input"], time.monotonic())
         self._open[it.token] = it
         # A task that comes again may be what killed its first worker. Once it is confirmed, its timeouts count.
         if not task["redelivered"]:
@@ -326,7 +330,8 @@ def name_of(function: object) -> str:
 def _result_of(it: _Open) -> dict[str, str]:
     """Calls a task's function, and returns the members of its report."""
     try:
-        value = it.function(payload.loads(it.input), it.task)
+        with span_below(it.task.trace_parent):
+            value = it.function(payload.loads(it.input), it.task)
     except Failure as failure:
         return _failure(failure.error, failure.cause)
     except BaseException:  # also `SystemExit`, which would end only this thread

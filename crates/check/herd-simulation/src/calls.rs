@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use quorate_herd::time::sleep;
-use quorate_herd::{Error, Invocation, LockHolder, Spool, Tasks};
+use quorate_herd::{Audience, Error, Invocation, LockHolder, Spool, Tasks};
 use quorate_states_language::execution::{CallFailure, Export, Reading};
 use quorate_stepfunctions::Api;
 use serde_json::{Value, json};
@@ -52,6 +53,10 @@ impl Tasks for Life {
 
     fn export(&self, _: Invocation, export: Export, spool: Spool) -> BoxFuture<'_, Result<Value, CallFailure>> {
         Box::pin(async move { self.write_results(&export, &spool).await })
+    }
+
+    fn deliver(&self, _: Audience, notices: Vec<Bytes>) -> BoxFuture<'_, Vec<Result<(), String>>> {
+        Box::pin(self.post(notices))
     }
 
     fn lock(&self, holder: LockHolder) -> BoxFuture<'_, Result<u64, CallFailure>> {

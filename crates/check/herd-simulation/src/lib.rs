@@ -10,7 +10,7 @@
 //! | `people` | starts, stops, parks, skips and redrives executions |
 //! | `growth` | adds shards; the claims about names |
 //! | `faults` | what goes wrong, and when |
-//! | `judge`, `progress`, `timers`, `lists`, `parts` | the claims |
+//! | `judge`, `progress`, `timers`, `lists`, `parts`, `limits`, `messages` | the claims |
 //! | `world`, `scheduler` | what all of these share; the one thread on which they take turns |
 //!
 //! Rejected: hosting Herd in `check/simulate`, which runs processes. Herd is asynchronous code, and its races between tasks are what is
@@ -21,8 +21,10 @@ mod datasets;
 mod faults;
 mod growth;
 mod judge;
+mod limits;
 mod lists;
 mod machines;
+mod messages;
 mod node;
 mod parts;
 mod people;
@@ -54,7 +56,7 @@ const AFTERMATH: Duration = Duration::from_secs(8);
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What must happen in some history, since the claims would otherwise hold for no good reason.
-const SOMETIMES: [&str; 23] = [
+const SOMETIMES: [&str; 27] = [
     "succeeded",
     "failed",
     "aborted",
@@ -78,6 +80,10 @@ const SOMETIMES: [&str; 23] = [
     "claimed with a report",
     "redelivered",
     "steps share a write",
+    "waited for a limit",
+    "signalled",
+    "triggered",
+    "an event repeated",
 ];
 
 /// What a history can refute.
@@ -107,6 +113,14 @@ pub enum Guarantee {
     Lists,
     /// After each step, the store has exactly the parts that the record names.
     Parts,
+    /// No more executions or tasks run, or begin, than a limit allows.
+    Limits,
+    /// No signal is taken twice.
+    Signals,
+    /// Each message starts exactly one execution.
+    Triggers,
+    /// Each change of a status is delivered at least once, and no other.
+    Events,
     /// No assertion of the engine fails.
     Assertions,
 }
@@ -135,6 +149,10 @@ impl fmt::Display for Flaw {
             Guarantee::Names => "each name is started once, and every node finds it",
             Guarantee::Lists => "lists agree with the executions",
             Guarantee::Parts => "no part of an execution is missing or left over",
+            Guarantee::Limits => "no limit is exceeded",
+            Guarantee::Signals => "each signal is taken once",
+            Guarantee::Triggers => "each message starts exactly one execution",
+            Guarantee::Events => "each change of a status is delivered",
             Guarantee::Assertions => "no assertion fails",
         };
         write!(formatter, "{claim}: {}", self.reason)
@@ -160,6 +178,14 @@ pub enum Mutant {
     LeavesIndexKeys,
     /// A search relies on the indexes as soon as the feature level has risen.
     SkipsUnindexed,
+    /// The keeper of a limit begins with an empty book.
+    ForgetsBooks,
+    /// A trigger deletes a message before it starts the execution.
+    DeletesOnReceipt,
+    /// A trigger takes each delivery of a message for another message.
+    NamesByDelivery,
+    /// A status event counts as delivered once it is sent.
+    PostsOnce,
 }
 
 /// How to run a seed.
@@ -316,19 +342,34 @@ async fn live(world: Arc<World>) {
         growth::add_shards(&world),
         lists::browse(&world),
         workers::keep_busy(&world),
-        progress::start(&world)
+        progress::start(&world),
+        connect(&world)
     );
     progress::attend_to_stuck(&world).await;
     let limit = world.elapsed() + ENDING_TIME_MAX;
+    let is_unfinished = || {
+        let state = world.state();
+        state.judge.unfinished().is_some() || state.messages.unfinished().is_some()
+    };
     // A late request may start an execution after all others have ended.
     for pause in [AFTERMATH, Duration::ZERO] {
-        while world.state().judge.unfinished().is_some() && world.elapsed() < limit {
+        while is_unfinished() && world.elapsed() < limit {
             sleep(LOOK_INTERVAL).await;
         }
         sleep(pause).await;
     }
     let operations = people::unfinished_operations(&world).await;
-    world.state().judge_rest(&operations);
+    let mut state = world.state();
+    state.judge_rest(&operations);
+    if let Some((claim, reason)) = state.messages.unfinished() {
+        state.log.refute(claim, reason);
+    }
+}
+
+async fn connect(world: &Arc<World>) {
+    if world.state().is_connected {
+        tokio::join!(limits::crowd(world), messages::signal(world), messages::trigger(world));
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -1,15 +1,15 @@
 //! A node: the engine and its API on a simulated cluster. A crash drops all that the node has in memory.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use quorate_checker::simulate::Draw;
 use quorate_herd::time::{sleep, timeout};
-use quorate_herd::{Cluster, Error, FIRST_SHARD, Herd, Invocation, Store};
+use quorate_herd::{Audience, Cluster, ENDS, Error, FIRST_SHARD, Herd, Invocation, Store, Subscriptions};
 use quorate_model::Feature;
-use quorate_states_language::execution::{CallFailure, Execution};
+use quorate_states_language::execution::{CallFailure, Execution, Status};
 use quorate_states_language::time::Millis;
 use quorate_stepfunctions::{Api, Caller, Exception, Need};
 use serde_json::Value;
@@ -27,7 +27,7 @@ pub const HOME: &str = "arn:aws:states:here:000000000000";
 /// Where the wall clocks begin: in the year 2027.
 pub const EPOCH_MS: Millis = 1_800_000_000_000;
 /// How far clocks differ while none has jumped.
-const SKEW_MS_MAX: u64 = 50;
+pub const SKEW_MS_MAX: u64 = 50;
 /// The last feature level at which records have their first version.
 const OLD_LEVEL: u32 = Feature::SecondExecutions.level() - 1;
 const RETENTION: Duration = Duration::from_secs(90 * 86_400);
@@ -88,6 +88,7 @@ impl World {
         let herd = Herd::new(Arc::new(life.clone()), None, RETENTION);
         herd.set_tasks(Arc::new(life.clone()));
         let api = Api::new(herd.clone());
+        api.set_sources(Arc::new(life.clone()));
         let background = api.clone();
         let mut tasks = JoinSet::new();
         let engine = herd.clone();
@@ -121,6 +122,13 @@ impl World {
         node.life += 1;
         node.leads = [false; SHARD_COUNT];
         node.process = None;
+    }
+
+    /// A node that starts reads all limits before its first step.
+    pub fn do_all_nodes_know_limit_of(&self, arn: &str) -> bool {
+        let state = self.state();
+        let mut processes = state.nodes.iter().filter_map(|node| node.process.as_ref());
+        processes.all(|process| process.herd.admission.loads().iter().any(|(limited, _)| limited == arn))
     }
 
     /// Asks a node for so many shards, and waits until it answers or crashes.
@@ -243,6 +251,14 @@ impl Cluster for Life {
 
     fn shard_count(&self) -> u32 {
         FIRST_SHARD_COUNT as u32
+    }
+
+    fn subscriptions(&self) -> &Subscriptions {
+        static ALL: LazyLock<[Subscriptions; 2]> = LazyLock::new(|| {
+            let statuses = ENDS.into_iter().chain([Status::Running]).collect();
+            [Subscriptions::default(), Subscriptions { audiences: vec![Audience::Webhook], statuses }]
+        });
+        &ALL[usize::from(self.world.state().is_connected)]
     }
 
     fn now(&self) -> Millis {

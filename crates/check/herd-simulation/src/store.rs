@@ -28,6 +28,7 @@ const DEMOTION_MS_MAX: u64 = 900;
 /// How long a node waits for news before it is told that there are none.
 const QUIET_TIME_MAX: Duration = Duration::from_secs(5);
 /// The first bytes of the keys of fences, of records and of events, in `herd/layout`.
+const BOOK_ENTRY: u8 = b'z';
 const FENCE: u8 = b'g';
 const RECORD: u8 = b'e';
 const EVENTS: u8 = b'h';
@@ -123,6 +124,8 @@ impl State {
             let stored = serde_json::from_slice(bytes).expect("a record is JSON");
             self.judge_claims(&record, &stored);
             self.judge_lists(&record, &stored);
+            self.judge_limits(&record, &pages.concat());
+            self.judge_messages(&record, &stored);
         }
         for inner in txn.success.iter().zip(&done.answers) {
             if let (Op::Txn(txn), OpDone::Txn(done @ TxnDone { succeeded: true, .. })) = inner {
@@ -182,6 +185,15 @@ impl Connection {
             Some(Mutant::IgnoresFences) => txn.compare.retain(|compare| !is_of(&compare.span, FENCE)),
             Some(Mutant::LeavesIndexKeys) => {
                 txn.success.retain(|op| !matches!(op, Op::Delete(delete) if is_of(&delete.span, BY_STATUS)));
+            }
+            Some(Mutant::ForgetsBooks) => {
+                for op in &mut txn.success {
+                    if let Op::Range(range) = op
+                        && is_of(&range.span, BOOK_ENTRY)
+                    {
+                        range.span = Span::Key(range.span.start().clone()); // no entry has this key
+                    }
+                }
             }
             Some(Mutant::SkipsUnindexed) if !world.state().faults.is_before_upgrade => {
                 for op in &mut txn.success {

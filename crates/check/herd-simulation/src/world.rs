@@ -12,14 +12,16 @@ use tokio::sync::Notify;
 use crate::faults::Faults;
 use crate::growth::Homes;
 use crate::judge::Judge;
+use crate::limits::Limited;
 use crate::lists::Listed;
+use crate::messages::Messages;
 use crate::node::{NODE_COUNT, Node};
 use crate::progress::Calls;
 use crate::services::Services;
 use crate::store::{FIRST_SHARD_COUNT, SHARD_COUNT, Shard};
 use crate::timers::Timers;
 use crate::workers::Deliveries;
-use crate::{Flaw, Guarantee, History, Settings, Totals, lock};
+use crate::{Flaw, Guarantee, History, Mutant, Settings, Totals, lock};
 
 pub struct World {
     pub settings: Settings,
@@ -49,6 +51,10 @@ pub struct State {
     /// How many shards have a store.
     pub store_count: usize,
     pub listed: Listed,
+    /// Whether this history has limits, signals, triggers and status events. They need the newest feature level.
+    pub is_connected: bool,
+    pub limited: Limited,
+    pub messages: Messages,
     pub log: Log,
 }
 
@@ -66,8 +72,14 @@ impl World {
         let begun = Instant::now();
         let mut draw = Draw::seeded(seed, 0);
         let lines = settings.is_traced.then(Vec::new);
+        let faults = Faults::draw(&mut draw);
+        let is_old =
+            faults.has_upgrade || matches!(settings.mutant, Some(Mutant::LeavesChildren | Mutant::TrustsWallClock));
         let state = State {
-            faults: Faults::draw(&mut draw),
+            is_connected: !is_old && seed % 3 == 0,
+            limited: Limited::default(),
+            messages: Messages::default(),
+            faults,
             nodes: (0..NODE_COUNT).map(|_| Node::draw(&mut draw)).collect(),
             shards: (0..SHARD_COUNT).map(|_| Shard::draw(&mut draw)).collect(),
             services: Services::default(),

@@ -123,3 +123,24 @@ fn an_undo_that_is_not_retried_is_refuted() {
 fn an_assertion_that_a_runner_survives_is_noticed() {
     assert_refuted(Guarantee::Assertions, Mutant::Interpreter(|_| panic!("on purpose")));
 }
+
+#[test]
+fn a_keeper_that_forgets_what_runs_under_a_limit_is_refuted() {
+    assert_refuted(Guarantee::Limits, Mutant::ForgetsBooks);
+}
+
+#[test]
+fn a_repeated_signal_that_counts_again_is_refuted() {
+    assert_refuted(Guarantee::Signals, Mutant::Interpreter(|execution| execution.breaking(Rule::ForgetsSignalIds)));
+}
+
+#[test]
+fn a_trigger_that_loses_a_message_or_takes_it_twice_is_refuted() {
+    assert_refuted(Guarantee::Triggers, Mutant::DeletesOnReceipt);
+    assert_refuted(Guarantee::Triggers, Mutant::NamesByDelivery);
+}
+
+#[test]
+fn a_status_event_that_is_sent_only_once_is_refuted() {
+    assert_refuted(Guarantee::Events, Mutant::PostsOnce);
+}

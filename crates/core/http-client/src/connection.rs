@@ -4,6 +4,7 @@ use std::error::Error as _;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response};
@@ -12,8 +13,13 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use quorate_tls::{Connector, Stream};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinHandle;
+
+/// A NAT gateway forgets a connection that is silent for 350 s, and then drops the answer of a long call.
+const KEEP_ALIVE: TcpKeepalive =
+    TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(20));
 
 /// Why there is no answer.
 #[derive(Debug, thiserror::Error)]
@@ -58,6 +64,7 @@ impl Connection {
     /// [`Error::Connect`].
     pub async fn open(address: &str, tls: Option<&Connector>) -> Result<Self, Error> {
         let stream = Stream::connect(address, tls).await.map_err(Error::Connect)?;
+        SockRef::from(stream.socket()).set_tcp_keepalive(&KEEP_ALIVE).map_err(Error::Connect)?;
         Self::over(stream).await
     }
 

@@ -51,6 +51,8 @@ pub struct Line<'a> {
     pub status: Option<u16>,
     /// The value of `X-Request-Id`.
     pub request_id: Option<&'a str>,
+    /// The trace that the request belongs to.
+    pub trace_id: Option<&'a str>,
     /// The address of the last target that was tried.
     pub target: Option<&'a str>,
     /// That target's IP address, if it is given by name.
@@ -80,6 +82,7 @@ impl Line<'_> {
             ("host", self.host),
             ("path", self.path),
             ("request_id", self.request_id),
+            ("trace_id", self.trace_id),
             ("target", self.target),
             ("target_ip", self.target_ip),
             ("group", self.group),

@@ -11,7 +11,7 @@
 //! (server table transport http  # one unit: a worker of `server` runs the others, and they use that worker's state
 //!  health dns admin access_log certificates fuzz)
 //! backend guard
-//! error events failures responses
+//! error events failures responses spans
 //! ```
 
 pub mod access_log;
@@ -30,6 +30,7 @@ mod http;
 mod reload;
 mod responses;
 mod server;
+mod spans;
 mod table;
 pub mod transport;
 

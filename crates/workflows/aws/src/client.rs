@@ -11,16 +11,19 @@ use http::{HeaderValue, Method, Request, Response};
 use quorate_tls::Connector;
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, Semaphore};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
-use crate::endpoint::{Endpoint, is_label};
+use crate::endpoint::{Endpoint, is_label, is_region};
+use crate::issuers;
 use crate::keys::Keys;
 use crate::pool::Pool;
 use crate::table::{self, Operation};
+use crate::temporary::{Issued, Temporary};
 use crate::{Answer, Error, Key, KeySource, Names, answer, request};
 
-/// How many requests a node has under way to one service. Further ones wait, so a slow service holds up no other.
-const REQUESTS_MAX: usize = 256;
+/// How many requests a node has under way to one service. Further ones wait, so a slow service holds up no other. The engine shares half
+/// of them among the tasks of all state machines.
+const REQUESTS_MAX: usize = 1_024;
 /// The longest answer to a call. It leaves room for XML, since the result may have 256 KiB.
 const ANSWER_BYTES_MAX: usize = 2 << 20;
 /// Longer answers are parsed on another thread.
@@ -29,9 +32,8 @@ const PARSED_IN_PLACE_BYTES_MAX: usize = 16 << 10;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
 const INVOCATION_TIMEOUT: Duration = Duration::from_secs(900);
 const INVOKING: [&str; 4] = ["lambda", "bedrockruntime", "bedrockagentruntime", "sagemakerruntime"];
-/// The key of a role lasts an hour. It is used for half of that, and so many are kept.
-const ROLE_KEY_USED_FOR: Duration = Duration::from_secs(1800);
-const ROLE_KEYS_MAX: usize = 256;
+/// How many keys of roles are kept.
+const ROLE_KEYS_MAX: usize = 4_096;
 /// The APIs behind API Gateway, which have no model.
 const EXECUTE_API: &str = "execute-api";
 const DEFAULT_REGION: &str = "us-east-1";
@@ -43,8 +45,8 @@ pub struct Aws(Arc<Shared>);
 struct Shared {
     routes: BTreeMap<&'static str, Route>,
     pool: Pool,
-    /// By the id of the key that assumed the role, and the role.
-    role_keys: Mutex<BTreeMap<(String, String), (Key, Instant)>>,
+    /// By the id of the key that assumed the role, the role, and the state machine.
+    role_keys: Mutex<BTreeMap<[String; 3], Arc<Temporary>>>,
 }
 
 /// How a service is reached.
@@ -56,7 +58,7 @@ struct Route {
 /// Checked [`Settings`].
 struct Account {
     endpoint: Endpoint,
-    region: String,
+    region: Option<String>,
     keys: Keys,
 }
 
@@ -65,7 +67,7 @@ struct Account {
 pub struct Settings {
     /// A URL, or `aws` for the public host.
     pub endpoint: String,
-    /// Required with `aws`. Default: `us-east-1`.
+    /// Default: that of the state machine.
     pub region: Option<String>,
     /// Required with `aws`. Default: a placeholder, which emulators accept.
     pub key: Option<KeySource>,
@@ -82,8 +84,17 @@ pub struct Call<'a> {
     pub names: Names,
     /// Becomes the idempotency token, if the operation has one and the parameters do not.
     pub token: Option<&'a str>,
-    /// The ARN of a role to assume for the call.
-    pub role: Option<&'a str>,
+    /// For whom it is made.
+    pub behalf: Behalf<'a>,
+}
+
+/// For whom a request is made. The default is the node itself.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Behalf<'a> {
+    /// The ARN of the state machine. It has the region, and is the `ExternalId` for each role.
+    pub machine_arn: Option<&'a str>,
+    /// The ARNs of the roles that are assumed, each with the key of the one before.
+    pub roles: [Option<&'a str>; 2],
 }
 
 /// A request that its caller has put together.
@@ -97,8 +108,8 @@ pub struct Raw<'a> {
     pub within: Duration,
     /// The longest body of the answer.
     pub bytes_max: usize,
-    /// The ARN of a role to assume for the request.
-    pub role: Option<&'a str>,
+    /// For whom it is sent.
+    pub behalf: Behalf<'a>,
     /// One label before the public host, such as the id of an API. It counts for no other endpoint.
     pub host_prefix: Option<&'a str>,
 }
@@ -140,8 +151,8 @@ impl Aws {
 
     /// The region of a service that is configured.
     #[must_use]
-    pub fn region(&self, service: &str) -> Option<&str> {
-        self.0.routes.get(service).map(|route| route.account.region.as_str())
+    pub fn region<'a>(&'a self, service: &str, behalf: Behalf<'a>) -> Option<&'a str> {
+        self.0.routes.get(service)?.account.region_for(behalf).ok()
     }
 
     /// Makes a call, once.
@@ -152,7 +163,7 @@ impl Aws {
         let route = self.route(call.operation.service())?;
         let request = request::build(&call)?;
         let _turn = route.turns.acquire().await;
-        let key = self.key(route, call.role).await?;
+        let key = self.key(route, call.behalf).await?;
         self.call_with(route, &key, &call, request).await
     }
 
@@ -164,7 +175,7 @@ impl Aws {
         let route = self.route(raw.service)?;
         table::unpack(raw.service).await;
         let _turn = route.turns.acquire().await;
-        let key = self.key(route, raw.role).await?;
+        let key = self.key(route, raw.behalf).await?;
         let host_prefix = raw.host_prefix.map(|label| format!("{label}."));
         self.exchange(route, Some(&key), Raw { host_prefix: host_prefix.as_deref(), ..raw }).await
     }
@@ -184,41 +195,61 @@ impl Aws {
         self.0.routes.get(service).ok_or_else(|| Error::not_configured(service))
     }
 
-    async fn key(&self, route: &Route, role: Option<&str>) -> Result<Key, Error> {
-        let own = route.account.keys.current().await;
-        let Some(role) = role else { return Ok(own) };
-        let name = (own.id.clone(), role.to_owned());
-        let is_fresh = |since: &Instant| since.elapsed() < ROLE_KEY_USED_FOR;
-        if let Some((key, _)) = self.0.role_keys.lock().await.get(&name).filter(|(_, since)| is_fresh(since)) {
-            return Ok(key.clone());
+    async fn key(&self, route: &Route, behalf: Behalf<'_>) -> Result<Key, Error> {
+        let mut key = self.own_key(route, behalf).await?;
+        for role in behalf.roles.into_iter().flatten() {
+            let kept = self.role_key([&key.id, role, behalf.machine_arn.unwrap_or_default()].map(str::to_owned)).await;
+            key = kept.key(self.assume(&key, role, behalf)).await.map_err(|error| match error {
+                Error::NotConfigured(why) => Error::NotConfigured(format!("a role needs STS, but {why}")),
+                error => Error::Unsent(format!("cannot assume the role {role:.2048}: {error}")),
+            })?;
         }
-        let since = Instant::now();
-        let key = self.assume(&own, role).await.map_err(|error| match error {
-            Error::NotConfigured(why) => Error::NotConfigured(format!("`Credentials` needs STS, but {why}")),
-            error => Error::Unsent(format!("cannot assume the role {role:.2048}: {error}")),
-        })?;
-        let mut keys = self.0.role_keys.lock().await;
-        keys.retain(|_, (_, since)| is_fresh(since));
-        if keys.len() == ROLE_KEYS_MAX {
-            keys.pop_first();
-        }
-        keys.insert(name, (key.clone(), since));
         Ok(key)
     }
 
+    async fn own_key(&self, route: &Route, behalf: Behalf<'_>) -> Result<Key, Error> {
+        let (issuer, kept) = match &route.account.keys {
+            Keys::Given(key) => return Ok(key.clone()),
+            Keys::File(file) => return Ok(file.current().await),
+            Keys::Issued(issuer, kept) => (issuer, kept),
+        };
+        let to_sts = |request| async move {
+            let (within, bytes_max) = (issuers::ANSWER_TIMEOUT, issuers::BYTES_MAX);
+            let raw = Raw { service: "sts", request, within, bytes_max, behalf, host_prefix: None };
+            self.exchange(self.route("sts").map_err(|error| error.to_string())?, None, raw)
+                .await
+                .map_err(|error| error.to_string())
+        };
+        let no_key = |why| Error::Unsent(format!("the node gets no key for AWS: {why}"));
+        kept.key(Box::pin(async { issuer.issue(&self.0.pool, to_sts).await.map_err(no_key) })).await
+    }
+
+    async fn role_key(&self, name: [String; 3]) -> Arc<Temporary> {
+        let mut keys = self.0.role_keys.lock().await;
+        if !keys.contains_key(&name) && keys.len() >= ROLE_KEYS_MAX {
+            keys.retain(|_, kept| kept.has_key());
+            keys.pop_first();
+        }
+        Arc::clone(keys.entry(name).or_default())
+    }
+
     /// The key of the called service assumes the role, since that is the one which the definition's author may use.
-    async fn assume(&self, own: &Key, role: &str) -> Result<Key, Error> {
+    async fn assume(&self, own: &Key, role: &str, behalf: Behalf<'_>) -> Result<Issued, Error> {
         let route = self.route("sts")?;
         let operation = table::operations("sts").find(|it| it.assumes_role()).expect("the table has AssumeRole");
-        let parameters = &json!({ "RoleArn": role, "RoleSessionName": "quorate" });
-        let call = Call { operation, parameters, names: Names::Wire, token: None, role: None };
+        let mut parameters = json!({ "RoleArn": role, "RoleSessionName": "quorate" });
+        if let Some(machine_arn) = behalf.machine_arn {
+            parameters["ExternalId"] = machine_arn.into();
+        }
+        let call = Call { operation, parameters: &parameters, names: Names::Wire, token: None, behalf };
         let request = request::build(&call)?;
         let answer = self.call_with(route, own, &call, request).await?;
-        let member = |name: &str| answer.result["Credentials"][name].as_str().map(str::to_owned);
-        match (member("AccessKeyId"), member("SecretAccessKey")) {
-            (Some(id), Some(secret)) => Ok(Key { id, secret, session_token: member("SessionToken") }),
-            _ => Err(Error::Broken("the answer of STS has no key".to_owned())),
-        }
+        let credentials = &answer.result["Credentials"];
+        let member = |name: &str| credentials[name].as_str().map(str::to_owned);
+        let (id, secret) = member("AccessKeyId")
+            .zip(member("SecretAccessKey"))
+            .ok_or(Error::Broken("the answer of STS has no key".to_owned()))?;
+        Ok((Key { id, secret, session_token: member("SessionToken") }, credentials["Expiration"].as_i64()))
     }
 
     async fn call_with(
@@ -228,10 +259,10 @@ impl Aws {
         call: &Call<'_>,
         request: Request<Bytes>,
     ) -> Result<Answer, Error> {
-        let Call { operation, names, .. } = *call;
+        let Call { operation, names, behalf, .. } = *call;
         let (service, host_prefix) = (operation.service(), operation.action.host_prefix.as_deref());
         let within = if INVOKING.contains(&service) { INVOCATION_TIMEOUT } else { ANSWER_TIMEOUT };
-        let raw = Raw { service, request, within, bytes_max: ANSWER_BYTES_MAX, role: None, host_prefix };
+        let raw = Raw { service, request, within, bytes_max: ANSWER_BYTES_MAX, behalf, host_prefix };
         let response = self.exchange(route, Some(key), raw).await?;
         if response.body().len() <= PARSED_IN_PLACE_BYTES_MAX {
             return answer::read(operation, names, response);
@@ -242,8 +273,8 @@ impl Aws {
 
     /// Here `host_prefix` has its separator, and `key` is that of the role.
     async fn exchange(&self, route: &Route, key: Option<&Key>, raw: Raw<'_>) -> Result<Response<Bytes>, Error> {
-        let Raw { service, mut request, within, bytes_max, host_prefix, .. } = raw;
-        let Account { endpoint, region, .. } = &*route.account;
+        let Raw { service, mut request, within, bytes_max, behalf, host_prefix } = raw;
+        let (endpoint, region) = (&route.account.endpoint, route.account.region_for(behalf)?);
         let target = endpoint.target(service, region, host_prefix.unwrap_or_default())?;
         let invalid = |why: &dyn Display| Error::Invalid(format!("the request to {service} is not valid: {why}"));
         let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
@@ -282,15 +313,29 @@ impl Aws {
 impl Account {
     fn new(settings: Settings) -> Result<Self, String> {
         let endpoint = Endpoint::parse(&settings.endpoint)?;
-        if matches!(endpoint, Endpoint::Public) && (settings.region.is_none() || settings.key.is_none()) {
-            return Err("AWS needs `region`, and `credentials_file` or `access_key_id` with `secret_access_key`".into());
+        if matches!(endpoint, Endpoint::Public) && settings.key.is_none() {
+            return Err(
+                "AWS needs `credentials`, `credentials_file`, or `access_key_id` with `secret_access_key`".into()
+            );
         }
-        let region = settings.region.unwrap_or_else(|| DEFAULT_REGION.to_owned());
-        if !is_label(&region) {
+        let region = settings.region;
+        if !region.as_deref().is_none_or(is_label) {
             return Err(format!("`region` must be like {DEFAULT_REGION}"));
         }
         let placeholder = || KeySource::Given(Key { id: "test".into(), secret: "test".into(), session_token: None });
         let keys = Keys::new(settings.key.unwrap_or_else(placeholder))?;
         Ok(Self { endpoint, region, keys })
+    }
+
+    /// The operator's region, or else the state machine's.
+    fn region_for<'a>(&'a self, behalf: Behalf<'a>) -> Result<&'a str, Error> {
+        match (&self.region, behalf.machine_arn.and_then(|arn| arn.split(':').nth(3))) {
+            (Some(fixed), _) => Ok(fixed),
+            (None, Some(own)) if is_region(own) => Ok(own),
+            (None, Some(own)) if matches!(self.endpoint, Endpoint::Public) => Err(Error::NotConfigured(format!(
+                "the state machine is in '{own:.100}', which is no region of AWS: set `region` in [workflows.aws]"
+            ))),
+            (None, _) => Ok(DEFAULT_REGION),
+        }
     }
 }

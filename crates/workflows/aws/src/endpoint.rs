@@ -82,3 +82,10 @@ impl Endpoint {
 pub(crate) fn is_label(text: &str) -> bool {
     (1..64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
 }
+
+/// Whether a text is like `eu-west-1`. Users choose the region of a state machine, and it must not lead to a host such as a bucket's.
+pub(crate) fn is_region(text: &str) -> bool {
+    let Some((place, number)) = text.rsplit_once('-') else { return false };
+    let is_word = |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_lowercase());
+    is_label(text) && place.contains('-') && place.split('-').all(is_word) && number.parse::<u8>().is_ok()
+}

@@ -1,4 +1,4 @@
-//! The key that signs a request. It comes from the settings or from a file that they name, never from the environment or a metadata service.
+//! The key that signs a request. It comes from the settings, or from a file or an issuer that they name.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,6 +14,8 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::endpoint::Target;
+use crate::issuers::Issuer;
+use crate::temporary::Temporary;
 
 /// For how long a key from a file is used before the file is read again.
 const REREAD_AFTER: Duration = Duration::from_secs(1);
@@ -43,11 +45,20 @@ pub enum KeySource {
         /// Its section.
         profile: String,
     },
+    /// The place where the node runs.
+    Issued(Issuer),
 }
 
 /// The current key of a source.
-pub(crate) struct Keys {
-    source: KeySource,
+pub(crate) enum Keys {
+    Given(Key),
+    File(KeyFile),
+    Issued(Issuer, Temporary),
+}
+
+pub(crate) struct KeyFile {
+    path: PathBuf,
+    profile: String,
     /// With the time when it was read.
     current: Mutex<(Key, Instant)>,
 }
@@ -55,35 +66,29 @@ pub(crate) struct Keys {
 impl Keys {
     /// The error is the reason.
     pub fn new(source: KeySource) -> Result<Self, String> {
-        let key = source.read()?;
-        Ok(Self { source, current: Mutex::new((key, Instant::now())) })
+        Ok(match source {
+            KeySource::Given(key) => Self::Given(key.checked()?),
+            KeySource::File { path, profile } => {
+                let current = Mutex::new((read_file(&path, &profile)?, Instant::now()));
+                Self::File(KeyFile { path, profile, current })
+            }
+            KeySource::Issued(issuer) => Self::Issued(issuer, Temporary::default()),
+        })
     }
+}
 
+impl KeyFile {
     /// The last key stays in use while the file has none, as when it is being written.
     pub async fn current(&self) -> Key {
         let mut current = self.current.lock().await;
-        if matches!(self.source, KeySource::File { .. }) && current.1.elapsed() >= REREAD_AFTER {
-            let source = self.source.clone();
-            if let Ok(Ok(key)) = tokio::task::spawn_blocking(move || source.read()).await {
+        if current.1.elapsed() >= REREAD_AFTER {
+            let (path, profile) = (self.path.clone(), self.profile.clone());
+            if let Ok(Ok(key)) = tokio::task::spawn_blocking(move || read_file(&path, &profile)).await {
                 current.0 = key;
             }
             current.1 = Instant::now();
         }
         current.0.clone()
-    }
-}
-
-impl KeySource {
-    fn read(&self) -> Result<Key, String> {
-        let key = match self {
-            Self::Given(key) => key.clone(),
-            Self::File { path, profile } => read_file(path, profile)?,
-        };
-        let is_word = |text: &String| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
-        if ![&key.id, &key.secret].into_iter().chain(&key.session_token).all(is_word) {
-            return Err("a key's id, secret and token must be ASCII without spaces, and not empty".to_owned());
-        }
-        Ok(key)
     }
 }
 
@@ -93,7 +98,7 @@ fn read_file(path: &Path, profile: &str) -> Result<Key, String> {
     let text = quorate_text_file::read(path, FILE_BYTES_MAX)
         .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     let lacking = || format!("{} has no aws_access_key_id and aws_secret_access_key in [{profile}]", path.display());
-    parse(&text, profile).ok_or_else(lacking)
+    parse(&text, profile).ok_or_else(lacking)?.checked()
 }
 
 pub(crate) fn parse(file: &str, profile: &str) -> Option<Key> {
@@ -111,6 +116,14 @@ pub(crate) fn parse(file: &str, profile: &str) -> Option<Key> {
 }
 
 impl Key {
+    fn checked(self) -> Result<Self, String> {
+        let is_word = |text: &String| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
+        if ![&self.id, &self.secret].into_iter().chain(&self.session_token).all(is_word) {
+            return Err("a key's id, secret and token must be ASCII without spaces, and not empty".to_owned());
+        }
+        Ok(self)
+    }
+
     /// Signs a request that has its `Host`, with all its headers. Returns `None` if one of them is not ASCII.
     pub(crate) fn sign(&self, request: &mut Request<Bytes>, target: &Target<'_>) -> Option<()> {
         let payload_hash = &sigv4::sha256_hex(request.body());

@@ -8,6 +8,7 @@
 //! | `datum` | parameters, checked against their shapes |
 //! | `request`, `body`, `s3`, `token` | the HTTP request for them |
 //! | `client`, `endpoint`, `keys`, `pool` | where it goes, who signs it, and the connection |
+//! | `issuers`, `temporary` | keys from the instance, the container or a web identity; their renewal |
 //! | `answer`, `error`, `xml` | the result or the refusal |
 //! | `mocked` | whether a made-up result could be the real one |
 //!
@@ -24,12 +25,14 @@ mod datum;
 mod endpoint;
 mod error;
 pub mod fuzz;
+mod issuers;
 mod keys;
 mod mocked;
 mod pool;
 mod request;
 mod s3;
 mod table;
+mod temporary;
 #[cfg(test)]
 mod tests;
 mod timestamp;
@@ -37,8 +40,9 @@ mod token;
 mod xml;
 
 pub use answer::{Answer, metadata};
-pub use client::{Aws, Call, Raw, Settings};
+pub use client::{Aws, Behalf, Call, Raw, Settings};
 pub use error::{Error, Refusal};
+pub use issuers::{Issuer, Token};
 pub use keys::{Key, KeySource};
 pub use mocked::Required;
 pub use table::{Operation, Unknown, find, nearest, unpack};

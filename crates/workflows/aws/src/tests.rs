@@ -23,14 +23,26 @@ fn read(service: &str, action: &str, names: Names, status: u16, body: &str) -> R
 }
 
 fn body_of(service: &str, action: &str, names: Names, parameters: &Value, token: Option<&str>) -> String {
-    let call = Call { operation: find(service, action).expect("an operation"), parameters, names, token, role: None };
+    let call = Call {
+        operation: find(service, action).expect("an operation"),
+        parameters,
+        names,
+        token,
+        behalf: crate::Behalf::default(),
+    };
     String::from_utf8_lossy(request::build(&call).expect("valid parameters").body()).into_owned()
 }
 
 #[test]
 fn each_service_unpacks_and_each_operation_makes_a_request_or_names_what_it_lacks() {
     for operation in services().flat_map(operations) {
-        let call = Call { operation, parameters: &json!({}), names: Names::Sdk, token: Some("é"), role: None };
+        let call = Call {
+            operation,
+            parameters: &json!({}),
+            names: Names::Sdk,
+            token: Some("é"),
+            behalf: crate::Behalf::default(),
+        };
         if let Err(error) = request::build(&call) {
             assert!(error.to_string().contains("needs the field"), "{error}");
         }
@@ -98,7 +110,14 @@ fn an_error_does_not_repeat_the_session_token() {
 fn a_key_stays_in_its_bucket_and_metadata_is_limited() {
     let is_valid = |parameters: &Value| {
         let operation = find("s3", "putObject").expect("an operation");
-        request::build(&Call { operation, parameters, names: Names::Sdk, token: None, role: None }).is_ok()
+        request::build(&Call {
+            operation,
+            parameters,
+            names: Names::Sdk,
+            token: None,
+            behalf: crate::Behalf::default(),
+        })
+        .is_ok()
     };
     let takes = |key: &str| is_valid(&json!({"Bucket": "b", "Key": key}));
     assert!(["a/", "/a", "a//b", "a/../b", "..a"].into_iter().all(takes));

@@ -38,6 +38,8 @@ pub struct Claimed {
     pub input: String,
     /// The same for all attempts of the task.
     pub operation_id: String,
+    /// The `traceparent` for its worker, if its execution is traced.
+    pub trace_parent: Option<String>,
 }
 
 /// The result of a claim. The poll that takes a task signs its receipt.
@@ -142,12 +144,15 @@ impl Activities {
             if !record.has_token(task, &token) {
                 return Err(Refusal::Ended);
             }
+            if matches!(input, Input::Heartbeat(_)) && record.can_spare_heartbeat(task, step) {
+                return Err(Refusal::Repeated);
+            }
             record.execution.on(input.clone(), step).map_err(|_| Refusal::TaskGone)?;
             record.confirm(task);
             Ok(())
         };
         Ok(match self.steps.step(id, Arc::new(answer)).await? {
-            Some((_, Ok(()))) => Ok(()),
+            Some((_, Ok(()) | Err(Refusal::Repeated))) => Ok(()),
             Some((_, Err(Refusal::TaskGone))) => Err(TokenError::TaskGone),
             _ => Err(TokenError::NoExecution),
         })
@@ -163,14 +168,27 @@ impl Record {
         step: &mut Step<'_>,
     ) -> Result<Claimed, Refusal> {
         let ActivityTask { input, operation_id } = self.execution.activity(task).ok_or(Refusal::TaskGone)?;
+        if self.holds_back(task, step) {
+            return Err(Refusal::TaskGone);
+        }
         self.execution.on(Input::Claim { task, worker }, step)?;
         self.unconfirmed.push((task, step.now + UNCONFIRMED_MS_MAX));
-        Ok(Claimed { token: self.execution.token(task), input, operation_id })
+        Ok(Claimed {
+            token: self.execution.token(task),
+            input,
+            operation_id,
+            trace_parent: self.execution.trace_parent_of(task),
+        })
     }
 
     /// Compares hashes, so that the time tells nothing of the secret.
     pub(crate) fn has_token(&self, task: TaskId, token: &str) -> bool {
         Id::of(self.execution.token(task)) == Id::of(token)
+    }
+
+    /// Whether a heartbeat for this task would neither confirm its claim nor have to move its timer.
+    pub(crate) fn can_spare_heartbeat(&self, task: TaskId, step: &Step<'_>) -> bool {
+        self.execution.has_slack(task, step.now) && self.unconfirmed.iter().all(|(claimed, _)| *claimed != task)
     }
 
     /// Returns whether the claim was unconfirmed.

@@ -6,6 +6,7 @@
 //! An execution whose last step seems to lie in the future has a *lead*: the clock of that step was ahead of this node's. The time of the
 //! execution goes on from there, so its timers fire after their lengths, and not when this node's clock has caught up.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -19,8 +20,10 @@ use tokio::sync::futures::OwnedNotified;
 
 use crate::concerns::{Concern, Concerns};
 use crate::layout::Id;
+use crate::lines::Lines;
 use crate::lock;
 use crate::record::Agenda;
+use crate::tickets::Ticket;
 use crate::time::timeout;
 
 /// How long to wait for news of an execution's end before it is read again.
@@ -49,6 +52,7 @@ type Queued = (Place, Id, TaskId);
 /// The place of a task in its queue.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
+    priority: Reverse<i8>,
     order: u64,
     /// The time of the step in which this node first saw the task.
     since: Millis,
@@ -87,6 +91,7 @@ struct State {
     calling: u64,
     steps: u64,
     concerns: Concerns,
+    lines: Lines,
 }
 
 #[derive(Default)]
@@ -109,6 +114,8 @@ struct Entry {
     lead: Millis,
     suspect_since: Option<Millis>,
     offers: Box<[Offer]>,
+    priority: i8,
+    tickets: Box<[Ticket]>,
 }
 
 #[derive(Clone, Copy)]
@@ -230,7 +237,7 @@ impl Board {
         }
     }
 
-    /// Takes the oldest tasks of these activities, after skipping up to `skip` of them. [`Board::end_claim`] must follow for each.
+    /// Takes the first tasks of these activities, by priority and age, after skipping up to `skip` of them. [`Board::end_claim`] must follow for each.
     pub fn take_oldest(&self, activities: &[Id], count: usize, skip: usize) -> Vec<(Id, TaskId)> {
         let mut state = lock(&self.0);
         let mut oldest = BTreeSet::new();
@@ -277,6 +284,22 @@ impl Board {
         access(&mut lock(&self.0).concerns)
     }
 
+    pub fn lines<T>(&self, access: impl FnOnce(&mut Lines) -> T) -> T {
+        access(&mut lock(&self.0).lines)
+    }
+
+    /// The executions that have a task in the queue of an activity, and no ticket of it.
+    pub fn offering(&self, activity: Id) -> Vec<Id> {
+        let state = lock(&self.0);
+        let has_ticket = |id: &Id, task: TaskId| {
+            let mut entries = state.shards.iter().filter_map(|shard| shard.entries.get(id));
+            entries.any(|entry| entry.tickets.iter().any(|ticket| ticket.task == Some(task)))
+        };
+        let queued = state.queues.get(&activity).into_iter().flat_map(|queue| &queue.tasks);
+        let ids: BTreeSet<_> = queued.filter(|(_, id, task)| !has_ticket(id, *task)).map(|(_, id, _)| *id).collect();
+        ids.into_iter().collect()
+    }
+
     /// Keeps the ids of unfinished executions.
     pub fn unfinished_among<T>(&self, ids: impl Iterator<Item = (T, Id)>) -> Vec<(T, Id)> {
         let state = lock(&self.0);
@@ -320,6 +343,7 @@ impl State {
             self.calling -= u64::from(due == 0);
         }
         self.concerns.on_agenda(id, revision, old.as_ref().and_then(|old| old.suspect_since), agenda.as_ref());
+        self.on_tickets(id, old.as_ref(), agenda.as_ref());
         let old_offers = old.map(|old| old.offers).unwrap_or_default();
         for offer in &old_offers {
             self.dequeue(offer.activity, &(offer.place, id, offer.task));
@@ -331,11 +355,15 @@ impl State {
         }
         let Some(agenda) = agenda else { return };
         let places: HashMap<_, _> = old_offers.iter().map(|offer| (offer.task, offer.place)).collect();
-        let since = agenda.stepped.map_or(now, |stepped| stepped.min(now));
+        let (since, priority) = (agenda.stepped.map_or(now, |stepped| stepped.min(now)), agenda.priority);
         let mut offers = Vec::with_capacity(agenda.activities.len());
         for (task, arn) in &agenda.activities {
             self.queued_count += 1;
-            let place = places.get(task).copied().unwrap_or(Place { order: self.queued_count, since });
+            let place = places.get(task).copied().unwrap_or(Place {
+                priority: Reverse(priority),
+                order: self.queued_count,
+                since,
+            });
             let activity = Id::of(arn);
             let shared_arn = self.queues.get(&activity).and_then(|queue| queue.activity_arn.clone());
             let activity_arn = shared_arn.unwrap_or_else(|| arn.as_str().into());
@@ -347,7 +375,8 @@ impl State {
         }
         let timing = agenda.due.map(|due| Timing { due, stepped: agenda.stepped.unwrap_or(0) });
         let (due, suspect_since) = (agenda.has_calls.then_some(0), agenda.suspect_since());
-        let mut entry = Entry { revision, due, timing, lead: 0, suspect_since, offers: offers.into() };
+        let (offers, tickets) = (offers.into(), agenda.tickets.into());
+        let mut entry = Entry { revision, due, timing, lead: 0, suspect_since, offers, priority, tickets };
         entry.measure(now);
         let due = entry.due;
         self.calling += u64::from(due == Some(0));
@@ -356,6 +385,14 @@ impl State {
         shard.timers.extend(due.map(|due| (due, id)));
         if shard.timers.first().is_some_and(|(_, first)| *first == id) {
             shard.earlier.notify_one();
+        }
+    }
+
+    fn on_tickets(&mut self, id: Id, old: Option<&Entry>, agenda: Option<&Agenda>) {
+        let before = old.map_or((0, &[][..]), |old| (old.priority, &old.tickets));
+        let after = agenda.map_or((0, &[][..]), |agenda| (agenda.priority, &agenda.tickets));
+        if before.1 != after.1 {
+            self.lines.on_step(id, before, after);
         }
     }
 

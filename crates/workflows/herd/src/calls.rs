@@ -9,13 +9,12 @@ use quorate_model::Feature;
 use quorate_states_language::definition::{Pattern, Resource};
 use quorate_states_language::execution::{Call, CallFailure, Callee, JOB_PREFIX, Start, TaskId, UNSUPPORTED};
 use serde_json::{Value, json};
-use tokio::sync::OwnedSemaphorePermit;
 
 use crate::children::Children;
 use crate::layout::Id;
 use crate::operations::{Operations, Owner};
 use crate::outages::Pulse;
-use crate::places::Places;
+use crate::places::{Place, Places};
 use crate::spool::Spool;
 use crate::step::Iteration;
 use crate::store::Shard;
@@ -26,7 +25,8 @@ use crate::{BACKOFF, Cluster, Error, Invocation, LockHolder, Program, Tasks, loc
 /// How long a runner or a call pauses after it broke.
 pub(crate) const BROKEN_PAUSE: Duration = Duration::from_secs(30);
 
-/// What the calls of an execution know of it.
+/// What a call knows of its execution. The `trace_parent` of its start is that of the call.
+#[derive(Clone)]
 pub(crate) struct Caller {
     pub id: Id,
     pub start: Start,
@@ -60,7 +60,7 @@ pub(crate) struct Calls {
     pub pulse: Arc<Pulse>,
     pub operations: Arc<Operations>,
     pub children: Arc<Children>,
-    pub tasks: OnceLock<Arc<dyn Tasks>>,
+    pub tasks: Arc<OnceLock<Arc<dyn Tasks>>>,
     pub places: Places,
 }
 
@@ -95,7 +95,7 @@ impl Calls {
     }
 
     /// Waits until the rate of its author allows a task's call, and takes a place for one that leaves the cluster.
-    async fn admit(&self, caller: &Caller, call: &Call) -> Option<OwnedSemaphorePermit> {
+    async fn admit(&self, caller: &Caller, call: &Call) -> Option<Place> {
         let is_of_task = matches!(call, Call::Invoke { .. } | Call::Lock { .. } | Call::RunChild { .. });
         if let Some(author) = caller.program.author.as_deref().filter(|_| is_of_task) {
             let _turn = self.places.of_author(author).acquire_owned().await;
@@ -104,7 +104,9 @@ impl Calls {
             }
         }
         let Call::Invoke { resource, .. } = call else { return None };
-        Callee::of(resource).is_external().then(|| self.places.of(resource))?.acquire_owned().await.ok()
+        let Start { machine_name, priority, .. } = &caller.start;
+        let taking = Callee::of(resource).is_external().then(|| self.places.take(resource, machine_name, *priority))?;
+        Some(taking.await)
     }
 
     /// Turns a job away before it is submitted, if the next head might not be able to follow it.
@@ -218,7 +220,18 @@ impl Caller {
     fn invocation(&self, resource: Resource, parameters: Value, operation_id: String, attempt: u64) -> Invocation {
         let (execution_arn, author) = (self.start.arn.clone(), self.program.author.clone());
         let run = Id::of(&self.start.token_prefix).to_string();
-        Invocation { resource, parameters, operation_id, attempt, execution_arn, run, author, role_arn: None }
+        Invocation {
+            resource,
+            parameters,
+            operation_id,
+            attempt,
+            execution_arn,
+            run,
+            author,
+            role_arn: None,
+            machine_role_arn: self.start.role_arn.clone(),
+            trace_parent: self.start.trace_parent.clone(),
+        }
     }
 
     fn spool(&self, run: u64) -> Spool {

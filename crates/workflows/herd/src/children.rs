@@ -5,11 +5,12 @@
 
 use std::sync::Arc;
 
-use quorate_states_language::execution::{CallFailure, Input, Refusal, Status, Step, TaskId, Version};
+use quorate_states_language::execution::{CallFailure, Input, Refusal, Start, Status, Step, TaskId, Version};
 use serde_json::{Value, json};
 
 use crate::layout::Id;
 use crate::records::Records;
+use crate::requests::Replacement;
 use crate::step::{Iteration, Steps};
 use crate::{Error, Invocation, Launch, Record, Started, Tasks};
 
@@ -38,7 +39,11 @@ impl Children {
                 record.raise_fence(call, step);
                 Ok(())
             };
-            self.steps.step(Id::of(&child.start.arn), Arc::new(redrive)).await?;
+            // The parent may have been redriven under another definition. A child that does not fit that one keeps its own.
+            let (id, redrive) = (Id::of(&child.start.arn), Arc::new(redrive));
+            if self.steps.replace(id, child.replacement(), redrive.clone()).await?.is_err() {
+                self.steps.step(id, redrive).await?;
+            }
         }
         drop(permit);
         self.outcome_of(&child.start.arn).await
@@ -102,7 +107,13 @@ impl Children {
 impl Iteration {
     fn launch(&self) -> Launch {
         let group = Some(self.map_run_arn.clone());
-        Launch { start: self.start.clone(), program: Arc::clone(&self.program), group, note: None, is_stopped: false }
+        let (start, program) = (self.start.clone(), Arc::clone(&self.program));
+        Launch { start, program, group, note: None, is_stopped: false, signals: Vec::new() }
+    }
+
+    fn replacement(&self) -> Replacement {
+        let Start { version_arn, alias_arn, role_arn, .. } = self.start.clone();
+        Replacement { program: Arc::clone(&self.program), version_arn, alias_arn, role_arn }
     }
 }
 

@@ -154,6 +154,9 @@ impl Record {
             Concern::Stuck if self.due().is_some_and(|due| due.max(self.stepped) < threshold) => {
                 "Its next step is overdue. The log of the head of its shard says why.".to_owned()
             }
+            Concern::Stuck if !self.held_back().is_empty() => {
+                "A task waits for its turn under the limit of its activity.".to_owned()
+            }
             Concern::Stuck => self.execution.describe_wait()?,
         };
         Some(Concerned { summary: self.indexed().summary, reason })

@@ -13,10 +13,12 @@ use quorate_model::Wire as _;
 use tokio::sync::{RwLock, Semaphore, watch};
 use tokio::task::JoinSet;
 
+use crate::admission::Admission;
 use crate::backfill::Backfill;
 use crate::board::Board;
 use crate::expiry::Expiry;
 use crate::layout::{self, Id};
+use crate::outbox::Outbox;
 use crate::placement::Placement;
 use crate::record::Agenda;
 use crate::runner::Runners;
@@ -49,6 +51,8 @@ pub struct Driver {
     pub(crate) runners: Arc<Runners>,
     pub(crate) backfill: Arc<Backfill>,
     pub(crate) expiry: Arc<Expiry>,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) outbox: Arc<Outbox>,
     pub(crate) leads: AtomicBool,
     /// Has no permits, and is closed when the node stops.
     pub(crate) running: Semaphore,
@@ -172,6 +176,8 @@ impl Driver {
             () = until_replaced => {}
             () = self.start_runners(tenure, running, &mut runners) => {}
             () = self.expiry.expire_regularly(shard) => {}
+            () = self.admission.keep_books(shard) => {}
+            () = self.outbox.deliver_regularly(shard) => {}
             () = self.backfill.backfill_regularly(shard) => {}
             () = compact_regularly(shard) => {}
             () = self.placement.clear_regularly(shard) => {}

@@ -1,7 +1,7 @@
 //! Our own protocol for workers. One *exchange* carries reports on several tasks, and claims the next ones.
 //!
 //! 1. All that an exchange does to one execution is one step. So a result and the claim of the task that it makes due are one commit.
-//! 2. Tasks that wait in a queue are claimed first, the oldest first. Only the room that they leave goes to tasks that a result makes
+//! 2. Tasks that wait in a queue are claimed first, by priority and age. Only the room that they leave goes to tasks that a result makes
 //!    due. So a busy execution cannot keep a worker for itself.
 //! 3. Only the worker confirms a claim, by any report on its task. After a lost answer the claim stays unconfirmed, and the task is
 //!    offered again. A repeated request thus delays some tasks, and loses none.
@@ -351,7 +351,7 @@ impl Part {
                 continue;
             }
             let input = match progress.clone() {
-                Progress::Running if record.is_at_rest_with(task) => {
+                Progress::Running if record.can_spare_heartbeat(task, step) => {
                     done.accepted.push(*place);
                     continue;
                 }
@@ -398,19 +398,9 @@ impl Part {
         let counts = |(_, task, report): &&(usize, TaskId, Report)| {
             matches!(report.progress, Progress::Running)
                 && record.has_token(*task, &report.token)
-                && record.is_at_rest_with(*task)
+                && record.execution.is_held(*task)
         };
         self.reports.iter().filter(counts).map(|(place, ..)| *place).collect()
-    }
-}
-
-impl Record {
-    /// Whether a worker has this task, and the execution has no timer that a heartbeat could move or a claim that it could confirm.
-    fn is_at_rest_with(&self, task: TaskId) -> bool {
-        let agenda = self.execution.agenda();
-        let is_offered = agenda.activities.iter().any(|(offered, _)| *offered == task);
-        let is_at_rest = self.unconfirmed.is_empty() && agenda.due.is_none() && !self.has_ended();
-        is_at_rest && !is_offered && self.execution.activity(task).is_some()
     }
 }
 

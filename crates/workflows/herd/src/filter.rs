@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_kv::Span;
-use quorate_states_language::execution::Status;
+use quorate_states_language::execution::{Labels, Status};
 use quorate_states_language::time::Millis;
 
 use crate::host::offload;
@@ -34,6 +34,10 @@ pub struct Filter {
     pub target: Option<String>,
     /// Only those that were redriven, or were not.
     pub is_redriven: Option<bool>,
+    /// Only those that ended with this error. The index by status helps with that.
+    pub error: Option<String>,
+    /// Only those that have all of these labels. No index helps with that.
+    pub labels: Labels,
 }
 
 impl Filter {
@@ -52,6 +56,8 @@ impl Filter {
             && self.accepts_start(summary.started)
             && (self.target.is_none() || summary.version_arn == self.target || summary.alias_arn == self.target)
             && self.is_redriven.is_none_or(|is_redriven| is_redriven == (summary.redrive_count > 0))
+            && (self.error.is_none() || summary.error == self.error)
+            && self.labels.iter().all(|(name, value)| summary.labels.get(name) == Some(value))
     }
 
     pub(crate) fn accepts_start(&self, started: Millis) -> bool {
@@ -80,7 +86,9 @@ impl Filter {
     /// The lists of the index by status that may have wanted executions.
     pub(crate) fn status_lists(&self, group: Id) -> Vec<(Status, List)> {
         let mut lists = Vec::new();
-        for status in STATUSES.into_iter().filter(|status| self.status.is_none_or(|wanted| wanted == *status)) {
+        let may_have_error = |status: &Status| !matches!(status, Status::Running | Status::Succeeded);
+        let wanted = STATUSES.into_iter().filter(|status| self.status.is_none_or(|wanted| wanted == *status));
+        for status in wanted.filter(|status| self.error.is_none() || may_have_error(status)) {
             for redrive_count in [0, 1] {
                 if self.is_redriven.is_none_or(|is_redriven| is_redriven == (redrive_count > 0)) {
                     lists.push((status, List::with_status(group, status, redrive_count)));
@@ -101,7 +109,18 @@ impl Filter {
 
     /// Whether each execution in [`Filter::status_lists`] at a wanted time is wanted.
     pub(crate) fn is_decided_by_status(&self) -> bool {
-        let Self { name, name_prefix, name_exact, target, status: _, is_redriven: _, since: _, until: _ } = self;
-        [name, name_prefix, name_exact, target].into_iter().all(Option::is_none)
+        let Self {
+            name,
+            name_prefix,
+            name_exact,
+            target,
+            error,
+            labels,
+            status: _,
+            is_redriven: _,
+            since: _,
+            until: _,
+        } = self;
+        [name, name_prefix, name_exact, target, error].into_iter().all(Option::is_none) && labels.is_empty()
     }
 }

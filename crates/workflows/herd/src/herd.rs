@@ -9,6 +9,7 @@ use quorate_jsonata::Sandbox;
 use tokio::sync::Semaphore;
 
 use crate::activities::Activities;
+use crate::admission::Admission;
 use crate::backfill::Backfill;
 use crate::board::Board;
 use crate::calls::Calls;
@@ -22,9 +23,11 @@ use crate::host::Evaluator;
 use crate::monitor::Monitor;
 use crate::operations::Operations;
 use crate::outages::Pulse;
+use crate::outbox::Outbox;
 use crate::outcomes::Outcomes;
 use crate::placement::Placement;
 use crate::places::Places;
+use crate::policies::Policies;
 use crate::pollers::Pollers;
 use crate::program::Programs;
 use crate::queues::{Queues, Wakers};
@@ -62,6 +65,8 @@ pub struct Roles {
     pub steps: Arc<Steps>,
     /// Reads and writes the documents of the API.
     pub catalog: Arc<Catalog>,
+    /// Knows the limits and retentions of single state machines and activities.
+    pub policies: Arc<Policies>,
     /// Lists executions.
     pub search: Arc<Search>,
     /// Counts executions.
@@ -80,6 +85,10 @@ pub struct Roles {
     /// Keeps the table of operations that have an id or resources.
     pub operations: Arc<Operations>,
     calls: Arc<Calls>,
+    /// Enforces those limits.
+    pub admission: Arc<Admission>,
+    /// Delivers status events and spans.
+    pub outbox: Arc<Outbox>,
     /// Removes executions that have ended.
     pub expiry: Arc<Expiry>,
     /// Follows all shards, and leads those whose head this node is.
@@ -111,6 +120,8 @@ impl Herd {
             placement: placement.clone(),
             cache: cache.clone(),
         });
+        let catalog = Arc::new(Catalog { shards: shards.clone() });
+        let policies = Arc::new(Policies { catalog: catalog.clone(), known: Mutex::default() });
         let steps = Arc::new(Steps {
             cluster: cluster.clone(),
             shards: shards.clone(),
@@ -119,13 +130,13 @@ impl Herd {
             evaluator: evaluator.clone(),
             placement: placement.clone(),
             programs: programs.clone(),
+            policies: policies.clone(),
             records: records.clone(),
             cache,
             outcomes: outcomes.clone(),
             turns: Turns::default(),
             background: Semaphore::new(BACKGROUND_STEPS_MAX),
         });
-        let catalog = Arc::new(Catalog { shards: shards.clone() });
         let search = Arc::new(Search { placement: placement.clone() });
         let counter = Arc::new(Counter { placement: placement.clone() });
         let tokens = Arc::new(Tokens { board: board.clone(), records: records.clone() });
@@ -159,12 +170,13 @@ impl Herd {
             queues: queues.clone(),
         });
         let children = Arc::new(Children { records: records.clone(), steps: steps.clone() });
+        let tasks = Arc::<OnceLock<_>>::default();
         let calls = Arc::new(Calls {
             cluster: cluster.clone(),
             pulse: pulse.clone(),
             operations: operations.clone(),
             children,
-            tasks: OnceLock::new(),
+            tasks: tasks.clone(),
             places: Places::default(),
         });
         let runners = Arc::new(Runners {
@@ -177,11 +189,22 @@ impl Herd {
             calls: calls.clone(),
         });
         let backfill = Arc::new(Backfill { cluster: cluster.clone(), steps: steps.clone() });
+        let admission = Arc::new(Admission {
+            board: board.clone(),
+            time: time.clone(),
+            policies: policies.clone(),
+            records: records.clone(),
+            steps: steps.clone(),
+        });
+        let outbox =
+            Arc::new(Outbox { cluster: cluster.clone(), time: time.clone(), tasks, deliveries: Default::default() });
         let expiry = Arc::new(Expiry {
             cluster: cluster.clone(),
             shards: shards.clone(),
             time: time.clone(),
             records: records.clone(),
+            policies: policies.clone(),
+            outbox: outbox.clone(),
             retention,
         });
         let driver = Arc::new(Driver {
@@ -193,6 +216,8 @@ impl Herd {
             runners,
             backfill,
             expiry: expiry.clone(),
+            admission: admission.clone(),
+            outbox: outbox.clone(),
             leads: false.into(),
             running: Semaphore::new(0),
             terms: Arc::default(),
@@ -207,6 +232,7 @@ impl Herd {
             records,
             steps,
             catalog,
+            policies,
             search,
             counter,
             tokens,
@@ -217,6 +243,8 @@ impl Herd {
             queues,
             operations,
             calls,
+            admission,
+            outbox,
             expiry,
             driver,
         }))
@@ -242,6 +270,7 @@ impl Herd {
             tokio::join!(
                 self.driver.drive_shards(),
                 self.time.keep_pulse(),
+                self.policies.refresh_regularly(),
                 self.monitor.watch_concerns(),
                 self.queues.wake_waiters(),
                 record_cache::age_regularly(&self.records.cache)

@@ -18,12 +18,15 @@
 //! | `g` number of shards | nothing: the fence, see `placement` |
 //! | `w` number of shards | nothing: the mark *cleared* |
 //! | `k` term | nothing: a term that has ended still has calls under way, see `terms` |
+//! | `d` audience, time, execution, number | a notice, see `outbox` |
 //! | `c` name | a document of the catalog; this and the following only in the first shard |
 //! | `o` operation | its state and result |
 //! | `r` resource, operation | an unfinished operation that affects the resource |
 //! | `q` resource, place (descending), waiter | an operation that waits for the resource |
 //! | `j` waiter | the same, so that it finds its place |
 //! | `x` time of the end, operation | nothing |
+//! | `y` subject | nothing: the head of a limit's book |
+//! | `z` subject, execution, ticket | an entry of that book |
 //! | `s` | the number of shards at the first use |
 
 use std::cmp::Reverse;
@@ -31,6 +34,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use quorate_kv::Span;
+use quorate_model::{DecodeError, Reader, Wire, Writer};
 use quorate_states_language::execution::{PartId, Status};
 use quorate_states_language::time::Millis;
 use ring::digest;
@@ -70,6 +74,17 @@ impl Id {
     }
 }
 
+impl Wire for Id {
+    fn encode(&self, out: &mut Writer) {
+        ((self.0 >> 64) as u64).encode(out);
+        self.short().encode(out);
+    }
+
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self(u128::from(u64::decode(input)?) << 64 | u128::from(u64::decode(input)?)))
+    }
+}
+
 impl fmt::Display for Id {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", self.0)
@@ -93,9 +108,29 @@ impl TryFrom<String> for Id {
 /// How long an execution is kept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum AgeClass {
+    /// With any end, before the fourth version.
     Standard = 0,
     Express = 1,
     Unfinished = 2,
+    Succeeded = 3,
+    Failed = 4,
+    TimedOut = 5,
+    Aborted = 6,
+}
+
+impl AgeClass {
+    pub const FINISHED: [Self; 6] =
+        [Self::Standard, Self::Express, Self::Succeeded, Self::Failed, Self::TimedOut, Self::Aborted];
+
+    pub fn after(status: Status) -> Self {
+        match status {
+            Status::Running => Self::Unfinished,
+            Status::Succeeded => Self::Succeeded,
+            Status::Failed => Self::Failed,
+            Status::TimedOut => Self::TimedOut,
+            Status::Aborted => Self::Aborted,
+        }
+    }
 }
 
 /// What a shard says of the ids whose home is a later shard. See `placement`.
@@ -288,6 +323,36 @@ pub(crate) fn usages(program: Id) -> Span {
 
 pub(crate) fn usages_before(program: Id, class: AgeClass, ended: Millis) -> Span {
     Span::Range(usage(program, class, 0, Id(0)), usage(program, class, ended, Id(0)))
+}
+
+pub(crate) fn notice(audience: u8, at: Millis, execution: Id, number: u64) -> Bytes {
+    key(b'd', &[&[audience], &at.to_be_bytes(), &execution.bytes(), &number.to_be_bytes()])
+}
+
+pub(crate) fn notices(audience: u8, before: Millis) -> Span {
+    Span::Range(notice(audience, 0, Id(0), 0), notice(audience, before, Id(0), 0))
+}
+
+pub(crate) fn book(subject: Id) -> Bytes {
+    key(b'y', &[&subject.bytes()])
+}
+
+pub(crate) fn books() -> Span {
+    Span::prefix(key(b'y', &[]))
+}
+
+pub(crate) fn book_entry(subject: Id, (execution, ticket): (Id, u64)) -> Bytes {
+    key(b'z', &[&subject.bytes(), &execution.bytes(), &ticket.to_be_bytes()])
+}
+
+pub(crate) fn book_entries(subject: Id) -> Span {
+    Span::prefix(key(b'z', &[&subject.bytes()]))
+}
+
+/// The execution and the ticket in the key of a book's entry.
+pub(crate) fn holder_in(key: &[u8]) -> (Id, u64) {
+    let (front, ticket) = key.split_last_chunk().unwrap_or((&[], &[0; 8]));
+    (Id::at_end(front), u64::from_be_bytes(*ticket))
 }
 
 pub(crate) fn document(name: &str) -> Bytes {

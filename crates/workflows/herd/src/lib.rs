@@ -23,7 +23,7 @@
 //! | `catalog` | documents of the API: state machines, activities, schedules |
 //! | `program`, `record`, `summary` | what an execution runs; what is stored of it; what lists show of it |
 //! | `parts` | reads a record with the large texts that are stored beside it |
-//! | `step` | load, apply, commit |
+//! | `step`, `requests` | load, apply, commit; the steps that people ask for |
 //! | `record_cache`, `group_commit` | spare a step its read; let steps share a write |
 //! | `records`, `search`, `count` | one execution and its history; lists of executions; their numbers |
 //! | `filter`, `stream` | which executions are wanted; which keys of a shard are read to find them |
@@ -33,7 +33,7 @@
 //! | `exchange` | our own protocol for workers: many results and claims in one request |
 //! | `pollers` | when workers last polled at this node |
 //! | `callers`, `terms` | which head makes each call; how a node finishes its calls after its term |
-//! | `calls`, `places` | makes one call; how many are under way |
+//! | `calls`, `places` | makes one call; how many each state machine has under way |
 //! | `outages` | when this node could not serve, so that no timeout counts that time |
 //! | `children` | starts, stops and awaits the children of an execution |
 //! | `spool` | the results and the failed children of a map run, beside its record |
@@ -42,6 +42,9 @@
 //! | `concerns`, `monitor` | which executions are parked or stuck; reads their reasons, and tells a person |
 //! | `outcomes` | how many executions of each state machine have started and ended here, and how |
 //! | `tokens` | finds task tokens in a text |
+//! | `policies` | the limit and the retention of a state machine or an activity |
+//! | `tickets`, `lines`, `book`, `admission` | what waits or runs under a limit: in its record, on the board, in the first shard; whose turn it is |
+//! | `audiences`, `notices`, `outbox` | who is told about executions; what a step writes for them; its delivery |
 //! | `expiry` | removes executions some time after their end |
 //! | `unused` | answers reads while the cluster has no workflows |
 //! | `time` | pauses, which are virtual in a simulation |
@@ -53,18 +56,19 @@
 //! driver exchange tokens
 //! runner
 //! calls
-//! activities backfill children expiry
-//! monitor (operations queues) step
+//! activities admission backfill children expiry
+//! monitor (operations queues) (step requests) book outbox
 //! count records search
 //! pollers
 //! parts placement stream timekeeper
 //! board
-//! catalog concerns filter outcomes program record_cache unused
-//! (record spool callers summary) host
-//! terms
+//! concerns filter lines outcomes program record_cache unused
+//! (record spool callers summary tickets notices) host
+//! policies
+//! catalog terms
 //! (store group_commit)
 //! outages
-//! clock layout places time
+//! audiences clock layout places time
 //! ```
 //!
 //! A seed of the simulation must give one history. So each `select!` is biased, no hash map is iterated where the order matters, and no
@@ -74,8 +78,11 @@
 //! limits do, and an expression that kills a node would kill all of them, again at each restart.
 
 mod activities;
+mod admission;
+mod audiences;
 mod backfill;
 mod board;
+mod book;
 mod callers;
 mod calls;
 mod catalog;
@@ -91,19 +98,24 @@ mod group_commit;
 mod herd;
 mod host;
 mod layout;
+mod lines;
 mod monitor;
+mod notices;
 mod operations;
 mod outages;
+mod outbox;
 mod outcomes;
 mod parts;
 mod placement;
 mod places;
+mod policies;
 mod pollers;
 mod program;
 mod queues;
 mod record;
 mod record_cache;
 mod records;
+mod requests;
 mod runner;
 mod search;
 mod spool;
@@ -114,6 +126,7 @@ mod summary;
 mod terms;
 #[cfg(test)]
 mod tests;
+mod tickets;
 pub mod time;
 mod timekeeper;
 mod tokens;
@@ -122,6 +135,7 @@ mod unused;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use quorate_states_language::definition::Resource;
 use quorate_states_language::execution::{CallFailure, Export, Reading, UNSUPPORTED};
@@ -129,24 +143,31 @@ use quorate_timing::Backoff;
 use serde_json::Value;
 
 pub use activities::{Activities, Claimed, TokenError};
+pub use admission::Admission;
+pub use audiences::{Audience, Subscriptions};
 pub use board::Counts;
 pub use catalog::{Catalog, Document};
 pub use concerns::{Concern, Concerned};
 pub use count::{Counter, Tally};
 pub use driver::Driver;
 pub use exchange::{Assignment, Exchange, Exchanged, Exchanges, Progress, Receipt, Report};
-pub use expiry::Expiry;
+pub use expiry::{Expiry, Removal};
 pub use filter::Filter;
 pub use herd::{Herd, Roles};
 pub use host::Evaluator;
+pub use lines::Load;
 pub use monitor::Monitor;
+pub use notices::EndedSpans;
 pub use operations::Operations;
+pub use outbox::{Deliveries, Outbox};
 pub use outcomes::{DURATION_BOUNDS_MS, ENDS, Ends, MachineCounts};
 pub use placement::Placement;
+pub use policies::{Limit, POLICIES_CHANGED, Policies, Policy, Retention};
 pub use pollers::{Pollers, Queue};
 pub use program::{Program, Programs};
 pub use record::Record;
 pub use records::Records;
+pub use requests::Replacement;
 pub use search::Search;
 pub use spool::Spool;
 pub use step::{Launch, Started, Steps};
@@ -215,6 +236,11 @@ pub trait Tasks: Send + Sync {
         Box::pin(async { Err(CallFailure::new(UNSUPPORTED, "this node has no ResultWriter")) })
     }
 
+    /// Hands notices to their receiver, and says of each whether it was taken, or why not. Each is JSON.
+    fn deliver(&self, _audience: Audience, notices: Vec<Bytes>) -> BoxFuture<'_, Vec<Result<(), String>>> {
+        Box::pin(async move { vec![Err("this node has no receivers".to_owned()); notices.len()] })
+    }
+
     /// Waits until the holder has the lock, and returns its fence.
     fn lock(&self, holder: LockHolder) -> BoxFuture<'_, Result<u64, CallFailure>>;
 
@@ -241,6 +267,10 @@ pub struct Invocation {
     pub author: Option<String>,
     /// The role in the state's `Credentials`.
     pub role_arn: Option<String>,
+    /// The role of the state machine.
+    pub machine_role_arn: String,
+    /// The `traceparent` for the callee, if the execution is traced.
+    pub trace_parent: Option<String>,
 }
 
 impl Invocation {

@@ -1,5 +1,7 @@
 //! What is stored of an execution, and the writes that take it from one step to the next.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use quorate_kv::{KeyValue, Op, Revision};
 use quorate_model::{DecodeError, Feature, Reader, Wire, Writer};
@@ -11,8 +13,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::callers::Claim;
 use crate::layout::{self, AgeClass, Id};
+use crate::policies::Known;
 use crate::store::{decode, delete, encode, put};
 use crate::terms::Term;
+use crate::tickets::Ticket;
 use crate::{Error, Summary};
 
 /// A page of events ends after so many bytes.
@@ -61,6 +65,12 @@ pub struct Record {
     /// The maker of each call that must be accounted for. From the fourth version on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) claims: Vec<Claim>,
+    /// From the fourth version on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) tickets: Vec<Ticket>,
+    /// Those under which it takes its step.
+    #[serde(skip)]
+    pub(crate) policies: Arc<Known>,
     /// The index of the shard that has it.
     #[serde(skip)]
     pub(crate) shard: usize,
@@ -88,6 +98,9 @@ pub(crate) struct Agenda {
     /// Since when it waits with no end in sight, if it does. From the fourth version on.
     #[expect(clippy::option_option, reason = "an earlier version does not say it")]
     pub waits_since: Option<Option<Millis>>,
+    /// This and the tickets are stored only if there is either, from the fourth version on.
+    pub priority: i8,
+    pub tickets: Vec<Ticket>,
 }
 
 impl Wire for Agenda {
@@ -103,6 +116,10 @@ impl Wire for Agenda {
         if let Some(waits_since) = self.waits_since {
             waits_since.encode(out);
         }
+        if self.priority != 0 || !self.tickets.is_empty() {
+            u64::from(self.priority.cast_unsigned()).encode(out);
+            self.tickets.encode(out);
+        }
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
@@ -114,6 +131,8 @@ impl Wire for Agenda {
             stepped: if input.left() > 0 { Some(Wire::decode(input)?) } else { None },
             is_parked: if input.left() > 0 { Some(Wire::decode(input)?) } else { None },
             waits_since: if input.left() > 0 { Some(Wire::decode(input)?) } else { None },
+            priority: if input.left() > 0 { u64::decode(input)? as i8 } else { 0 },
+            tickets: if input.left() > 0 { Wire::decode(input)? } else { Vec::new() },
         })
     }
 }
@@ -182,9 +201,11 @@ impl Record {
     }
 
     pub(crate) fn indexed(&self) -> Indexed {
-        let Description { start, status, started, stopped, redrive_count, redriven, .. } =
+        let Description { start, status, started, stopped, redrive_count, redriven, error, .. } =
             self.execution.describe_briefly();
-        let (next, has_ended) = (self.execution.agenda(), status != Status::Running);
+        let (mut next, has_ended) = (self.execution.agenda(), status != Status::Running);
+        let held_back = self.held_back();
+        next.activities.retain(|(task, _)| !held_back.contains(task));
         let due = self.unconfirmed.iter().map(|(_, at)| *at).chain(next.due).min();
         let stepped = (self.version >= Version::SECOND).then_some(self.stepped);
         let is_parked = (self.version >= Version::SECOND).then(|| self.execution.is_parked());
@@ -196,11 +217,14 @@ impl Record {
             stepped,
             is_parked,
             waits_since: (self.version >= Version::FOURTH).then(|| self.execution.waits_since()),
+            priority: start.priority,
+            tickets: self.tickets.clone(),
         };
         let agenda = (!has_ended || agenda.has_calls || next.due.is_some()).then_some(agenda);
         let (class, ended) = match (&agenda, self.is_express) {
             (Some(_), _) => (AgeClass::Unfinished, 0),
             (None, true) => (AgeClass::Express, stopped.unwrap_or(started)),
+            (None, false) if self.version >= Version::FOURTH => (AgeClass::after(status), stopped.unwrap_or(started)),
             (None, false) => (AgeClass::Standard, stopped.unwrap_or(started)),
         };
         let summary = Summary {
@@ -214,6 +238,8 @@ impl Record {
             stopped,
             redrive_count,
             redriven,
+            error: error.filter(|_| self.version >= Version::FOURTH),
+            labels: start.labels,
         };
         let map_runs = self.execution.map_runs();
         let map_runs = map_runs.iter().filter_map(|run| Some(run["mapRunArn"].as_str()?.to_owned())).collect();

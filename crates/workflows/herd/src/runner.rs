@@ -182,7 +182,10 @@ impl Runners {
         let caller = Arc::new(Caller { id: record.id, start, program, is_inherited, shard, tenure });
         for (task, call) in wanted.into_iter().filter_map(|task| Some((task, record.execution.call(task)?))) {
             let calls = Arc::clone(&self.calls);
-            let caller = Arc::clone(&caller);
+            let mut caller = Arc::clone(&caller);
+            if let Some(trace_parent) = record.execution.trace_parent_of(task) {
+                Arc::make_mut(&mut caller).start.trace_parent = Some(trace_parent);
+            }
             let delay = Arc::<Mutex<Delay>>::default();
             let shared = Arc::clone(&delay);
             let call = runner.calls.spawn(async move { (task, calls.make_call(&caller, task, call, &shared).await) });

@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use quorate_kv::{Compare, Comparison, Op, Revision, Span};
 use quorate_model::Feature;
 use quorate_states_language::definition::Definition;
-use quorate_states_language::execution::{Execution, Input, Needs, Refusal, SKIP, Start, Step, TaskId, Version};
+use quorate_states_language::execution::{Execution, Input, Needs, Refusal, Signal, Start, Step, TaskId, Version};
 use quorate_states_language::mock_file::TEST_CASE_BYTES_MAX;
 use quorate_states_language::time::Millis;
 use tokio::sync::{OwnedMutexGuard, Semaphore};
@@ -17,6 +17,7 @@ use crate::host::{Evaluator, offload};
 use crate::layout::{self, Id};
 use crate::outcomes::{Counted, Outcomes};
 use crate::placement::{Place, Placement};
+use crate::policies::Policies;
 use crate::program::{Parsed, Programs};
 use crate::record::Agenda;
 use crate::record_cache::RecordCache;
@@ -44,6 +45,8 @@ pub struct Launch {
     pub note: Option<String>,
     /// Its parent has given it up. It is stored as aborted before its first step, so that a start which is still on its way finds it.
     pub is_stopped: bool,
+    /// What its inbox has from the beginning. They must fit in there.
+    pub signals: Vec<Signal>,
 }
 
 /// What a request to start an execution has found.
@@ -94,10 +97,8 @@ impl Drop for Turn<'_> {
 
 /// The result of a step: `None` without such an execution. After a refusal the record is as it was loaded.
 pub(crate) type Stepped<T> = Option<(Record, Result<T, Refusal>)>;
-/// The record after an input, or why the input was refused. `None` without such an execution.
-type Applied = Option<Result<Record, Refusal>>;
 /// What a step does. If it refuses, it must have changed nothing.
-type Change<T> = Arc<dyn Fn(&mut Record, &mut Step<'_>) -> Result<T, Refusal> + Send + Sync>;
+pub(crate) type Change<T> = Arc<dyn Fn(&mut Record, &mut Step<'_>) -> Result<T, Refusal> + Send + Sync>;
 
 /// Starts executions, and commits their steps.
 pub struct Steps {
@@ -108,6 +109,7 @@ pub struct Steps {
     pub(crate) evaluator: Arc<Evaluator>,
     pub(crate) placement: Arc<Placement>,
     pub(crate) programs: Arc<Programs>,
+    pub(crate) policies: Arc<Policies>,
     pub(crate) records: Arc<Records>,
     pub(crate) cache: Arc<Mutex<RecordCache>>,
     pub(crate) outcomes: Arc<Outcomes>,
@@ -127,7 +129,7 @@ impl Steps {
 
     /// The same, perhaps as the child of a map run.
     pub(crate) async fn start_as(&self, launch: Launch, child: Option<&Iteration>) -> Result<Started, Error> {
-        let Launch { mut start, program, group, note, is_stopped } = launch;
+        let Launch { mut start, program, group, note, is_stopped, signals } = launch;
         let map_run_arn = child.map(|child| child.map_run_arn.clone());
         let is_express = child.map_or(program.is_express, |child| child.is_express);
         let fence = child.map_or(0, |child| child.call);
@@ -135,14 +137,23 @@ impl Steps {
         let (program_id, program_bytes) = program.stored().clone();
         self.shards.opened().await?;
         let parsed = self.programs.parsed(program).await?;
+        if start.priority != 0 || !start.labels.is_empty() || !signals.is_empty() {
+            self.require(Feature::FourthExecutions, "a start with a priority, labels or signals").await?;
+        }
         let version = self.version_for(&start).await?;
+        start.trace_parent.take_if(|_| version < Version::FOURTH);
+        let (policies, cluster) = (self.policies.current().await?, Arc::clone(&self.cluster));
         let now = self.time.now();
         start.token_prefix = format!("{id}{:016x}{:016x}", self.cluster.random(), self.cluster.random());
         let mock_bytes = if start.mocks.is_some() { TEST_CASE_BYTES_MAX } else { 0 };
-        let bytes = start.input.len() + mock_bytes;
+        let bytes = start.input.len() + mock_bytes + signals.iter().map(|signal| signal.payload.len()).sum::<usize>();
         let token_prefix = start.token_prefix.clone();
         let work = move |step: &mut Step<'_>| {
-            let begin = if is_stopped { Execution::start_stopped } else { Execution::start };
+            let begin = match (is_stopped, policies.queues(&start, version)) {
+                (true, _) => Execution::start_stopped,
+                (false, true) => Execution::start_queued,
+                (false, false) => Execution::start,
+            };
             let mut record = Record {
                 version,
                 execution: begin(start, step),
@@ -154,10 +165,16 @@ impl Steps {
                 is_express,
                 stepped: now,
                 fence: if version >= Version::SECOND { fence } else { 0 },
+                policies,
                 ..Record::default()
             };
+            for signal in signals {
+                let _ = record.execution.on(Input::Signal(signal), step); // it may have ended, or the id is there twice
+            }
+            record.update_tickets(step);
             let indexed = record.indexed();
-            let writes = record.writes(None, &indexed, &step.events);
+            let mut writes = record.writes(None, &indexed, &step.events);
+            writes.extend(record.notice_writes(None, cluster.subscriptions()));
             let counted = Counted { has_started: true, has_ended: record.has_ended(), retries: step.retries };
             (record, indexed.agenda, writes, counted)
         };
@@ -215,59 +232,37 @@ impl Steps {
     /// # Errors
     /// [`Error::Refused`], until all nodes are upgraded.
     pub async fn check_level_of(&self, definition: &Definition) -> Result<(), Error> {
-        let Some(field) = definition.field_of_fourth_version() else { return Ok(()) };
-        match self.cluster.wait_for_level(Feature::FourthExecutions.level()).await {
-            level if Feature::FourthExecutions.is_on(level) => Ok(()),
-            level => Err(Error::Refused(format!(
-                "{field} needs {}, and the cluster is at {level}: upgrade all nodes",
-                Feature::FourthExecutions
-            ))),
+        match definition.field_of_fourth_version() {
+            Some(field) => self.require(Feature::FourthExecutions, field).await,
+            None => Ok(()),
         }
     }
 
-    /// Applies an input. Returns `None` if there is no such execution.
+    /// Refuses what needs a feature that some node of the cluster lacks.
     ///
     /// # Errors
-    /// See [`Error`].
-    pub async fn apply(&self, arn: &str, input: Input) -> Result<Applied, Error> {
-        self.change(arn, Arc::new(move |record, step| record.execution.on(input.clone(), step))).await
-    }
-
-    /// Redrives an execution, unless its last redrive had this token.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn redrive(&self, arn: &str, token: Option<String>) -> Result<Applied, Error> {
-        self.change(arn, Arc::new(move |record, step| record.redrive(token.as_deref(), step))).await
-    }
-
-    /// Skips the operation at which a compensation is parked, unless the last skip had this token. An execution that does not
-    /// compensate is stopped.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn skip(&self, arn: &str, cause: Option<String>, token: Option<String>) -> Result<Applied, Error> {
-        let skip = move |record: &mut Record, step: &mut Step<'_>| {
-            if token.is_some() && record.skip_token == token {
-                return Ok(());
+    /// [`Error::Refused`], until all nodes are upgraded.
+    pub async fn require(&self, feature: Feature, what: &str) -> Result<(), Error> {
+        match self.cluster.wait_for_level(feature.level()).await {
+            level if feature.is_on(level) => Ok(()),
+            level => {
+                Err(Error::Refused(format!("{what} needs {feature}, and the cluster is at {level}: upgrade all nodes")))
             }
-            record.execution.on(Input::Stop { error: Some(SKIP.to_owned()), cause: cause.clone() }, step)?;
-            if step.version >= Version::SECOND {
-                record.skip_token.clone_from(&token);
-            }
-            Ok(())
-        };
-        self.change(arn, Arc::new(skip)).await
-    }
-
-    /// A step without a result. It is boxed, so that other crates do not compile it again.
-    fn change(&self, arn: &str, change: Change<()>) -> BoxFuture<'_, Result<Applied, Error>> {
-        let stepping = self.step(Id::of(arn), change);
-        Box::pin(async { Ok(stepping.await?.map(|(record, outcome)| outcome.map(|()| record))) })
+        }
     }
 
     /// Loads an execution, changes it and commits it. Repeats that while other nodes are faster.
     pub(crate) async fn step<T: Send + 'static>(&self, id: Id, change: Change<T>) -> Result<Stepped<T>, Error> {
+        self.step_under(id, None, change).await
+    }
+
+    /// The same, perhaps with another program than the execution's. The change must then give the record that program.
+    pub(crate) async fn step_under<T: Send + 'static>(
+        &self,
+        id: Id,
+        program: Option<Arc<Program>>,
+        change: Change<T>,
+    ) -> Result<Stepped<T>, Error> {
         let _turn = self.turns.take(id).await;
         for _ in 0..TRIES_MAX {
             let cached = self.cached_record(id);
@@ -276,16 +271,21 @@ impl Steps {
             let Some(mut record) = loaded else { return Ok(None) };
             let shard = self.shards.at(record.shard);
             record.execution = self.cluster.before_step(record.execution);
-            let parsed = self.programs.parsed_for(&record).await?;
+            record.policies = self.policies.current().await?;
+            let parsed = match &program {
+                Some(program) => self.programs.parsed(Arc::clone(program)).await?,
+                None => self.programs.parsed_for(&record).await?,
+            };
             let version = record.version.max(Record::version_at(self.cluster.level()));
             let now = self.time.time_of(&record);
             let bytes = record.stored_bytes + record.part_bytes();
-            let change = Arc::clone(&change);
+            let (change, cluster) = (Arc::clone(&change), Arc::clone(&self.cluster));
             let work = move |step: &mut Step<'_>| {
                 let before = record.indexed();
                 record.upgrade_claims(step);
                 let outcome = change(&mut record, step);
-                if outcome.is_err() {
+                // A task that was offered before its activity had a limit gets its ticket also from a step that is refused.
+                if !record.update_tickets(step) && outcome.is_err() {
                     return (record, outcome, before.agenda, Vec::new(), Counted::default());
                 }
                 assert!(step.now >= record.stepped, "the time of an execution never goes back");
@@ -294,7 +294,8 @@ impl Steps {
                 record.version = step.version;
                 record.drop_ended_claims();
                 let indexed = record.indexed();
-                let writes = record.writes(Some(&before), &indexed, &step.events);
+                let mut writes = record.writes(Some(&before), &indexed, &step.events);
+                writes.extend(record.notice_writes(Some(&before.summary), cluster.subscriptions()));
                 let has_ended = record.has_ended() && before.summary != indexed.summary;
                 (
                     record,
@@ -304,9 +305,12 @@ impl Steps {
                     Counted { has_started: false, has_ended, retries: step.retries },
                 )
             };
-            let (mut record, outcome, agenda, writes, counted) =
+            let (mut record, outcome, agenda, mut writes, counted) =
                 self.evaluate(parsed, now, version, bytes, work).await?;
-            if outcome.is_ok() {
+            if !writes.is_empty() {
+                if let Some((id, bytes)) = program.as_ref().map(|program| program.stored()) {
+                    writes.push(put(layout::program(*id), bytes.clone()));
+                }
                 let Some(revision) = shard.write_step(is_at(&layout::record(id), record.revision), writes).await?
                 else {
                     continue;
@@ -358,17 +362,6 @@ impl Steps {
             host.vouch(result)
         };
         if is_short { run() } else { offload(run).await? }
-    }
-}
-
-impl Record {
-    /// Redrives the execution, unless its last redrive had this token.
-    pub(crate) fn redrive(&mut self, token: Option<&str>, step: &mut Step<'_>) -> Result<(), Refusal> {
-        if token.is_none() || self.redrive_token.as_deref() != token {
-            self.execution.on(Input::Redrive, step)?;
-            self.redrive_token = token.map(str::to_owned);
-        }
-        Ok(())
     }
 }
 

@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Mutex;
 
 use crate::Error;
+use crate::audiences::Subscriptions;
 use crate::group_commit::Group;
 use crate::layout;
 use crate::outages::Outages;
@@ -61,6 +62,16 @@ pub trait Cluster: Send + Sync {
     /// The cluster's feature level, as far as this node knows.
     fn level(&self) -> u32 {
         quorate_model::LEVEL_MAX
+    }
+
+    /// Who is told about executions. It never changes.
+    fn subscriptions(&self) -> &Subscriptions {
+        const { &Subscriptions { audiences: Vec::new(), statuses: Vec::new() } }
+    }
+
+    /// The `traceparent` of a new execution whose starter has this one. `None` while tracing is off.
+    fn trace_parent(&self, _of_starter: Option<&str>) -> Option<String> {
+        None
     }
 
     /// The wall clock.

@@ -3,7 +3,7 @@
 //! | the filter has | beside the unindexed summaries, a read takes |
 //! |----------------|-----------------------------------------------|
 //! | a name, or its beginning | all matching keys of the index by name, if they are few; else one of the following |
-//! | a status, or asks about redrives | the next keys of the index by status |
+//! | a status or an error, or asks about redrives | the next keys of the index by status |
 //! | neither | the next indexed summaries |
 //!
 //! One read is one transaction, and the next one begins at the same place in all lists. So an execution that moves from one list to another
@@ -68,7 +68,7 @@ impl Stream {
         let mut ranges = vec![next(&List::unindexed(self.group))];
         if let Some(names) = self.names(filter) {
             ranges.push(names);
-        } else if filter.status.is_some() || filter.is_redriven.is_some() {
+        } else if filter.status.is_some() || filter.is_redriven.is_some() || filter.error.is_some() {
             ranges.extend(filter.status_lists(self.group).iter().map(|(_, list)| next(list)));
         } else {
             ranges.push(next(&List::indexed(self.group)));

@@ -17,7 +17,7 @@
 
 use bytes::Bytes;
 use quorate_kv::Op;
-use quorate_states_language::execution::{Status, Version};
+use quorate_states_language::execution::{Labels, Status, Version};
 use quorate_states_language::time::Millis;
 use serde::{Deserialize, Serialize};
 
@@ -52,6 +52,12 @@ pub struct Summary {
     /// When it was last redriven.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub redriven: Option<Millis>,
+    /// The name of the error that ended it. From the fourth version on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// Its labels.
+    #[serde(default, skip_serializing_if = "Labels::is_empty")]
+    pub labels: Labels,
 }
 
 impl Record {

@@ -43,7 +43,18 @@ pub enum Obstacle {
 
 /// Runs an execution that starts at the time `now`.
 pub fn test_run(definition: &Definition, start: Start, now: Millis, host: &mut dyn Host) -> TestRun {
-    let mut world = World { definition, host, states: Vec::new(), events: 0, history_bytes: 0 };
+    test_run_within(TEST_HISTORY_BYTES_MAX, definition, start, now, host)
+}
+
+/// The same with another limit than [`TEST_HISTORY_BYTES_MAX`].
+pub fn test_run_within(
+    history_bytes_max: usize,
+    definition: &Definition,
+    start: Start,
+    now: Millis,
+    host: &mut dyn Host,
+) -> TestRun {
+    let mut world = World { definition, host, states: Vec::new(), events: 0, history_bytes: 0, history_bytes_max };
     let mut history = Vec::new();
     let (execution, obstacle) = world.run(start, now, &mut history);
     TestRun { description: execution.describe(), history, states: world.states, obstacle }
@@ -55,6 +66,7 @@ struct World<'w> {
     states: Vec<String>,
     events: u64,
     history_bytes: usize,
+    history_bytes_max: usize,
 }
 
 impl World<'_> {
@@ -88,7 +100,7 @@ impl World<'_> {
 
     /// What happens next to a running execution. Moves the clock if that is a timer.
     fn next_input(&mut self, execution: &Execution, now: &mut Millis) -> Result<Input, Obstacle> {
-        if self.events > TEST_EVENTS_MAX || self.history_bytes > TEST_HISTORY_BYTES_MAX {
+        if self.events > TEST_EVENTS_MAX || self.history_bytes > self.history_bytes_max {
             return Err(Obstacle::Endless);
         }
         let agenda = execution.agenda();
@@ -98,6 +110,9 @@ impl World<'_> {
         if let Some(&task) = agenda.calls.first() {
             let result = self.call(execution, task, *now)?;
             return Ok(Input::Returned { task, outcome: Ok(result) });
+        }
+        if let Some((task, _)) = execution.listener(None) {
+            return Err(unmocked(execution, task));
         }
         let Some(due) = agenda.due.filter(|_| !execution.is_parked()) else {
             let compensation = execution.describe().compensation.unwrap_or_default();

@@ -46,11 +46,16 @@ impl Api {
 
     pub(crate) async fn delete_activity(&self, request: &Request) -> Answer {
         let arn = Arn::parse(request.text("activityArn"), &[ACTIVITY])?.text;
-        let mut change = Change::default();
-        change.delete(key::activity(arn));
-        change.delete(key::tags(arn));
-        self.commit(change).await?;
-        empty()
+        for _ in 0..ATTEMPTS_MAX {
+            let mut change = Change::default();
+            change.delete(key::activity(arn));
+            change.delete(key::tags(arn));
+            self.delete_policy(arn, &mut change).await?;
+            if self.commit(change).await? {
+                return empty();
+            }
+        }
+        Err(Exception::contended())
     }
 
     pub(crate) async fn describe_activity(&self, request: &Request) -> Answer {
@@ -70,9 +75,9 @@ impl Api {
     pub(crate) async fn get_activity_task(&self, request: &Request) -> Answer {
         self.activity(request.text("activityArn")).await?;
         match self.herd.activities.poll(request.text("activityArn"), request.owned("workerName"), POLL_WAIT).await? {
-            Some(task) => {
-                answer(json!({"taskToken": task.token, "input": task.input, "operationId": task.operation_id}))
-            }
+            Some(task) => answer(
+                json!({"taskToken": task.token, "input": task.input, "operationId": task.operation_id, "traceParent": task.trace_parent}),
+            ),
             None => empty(),
         }
     }

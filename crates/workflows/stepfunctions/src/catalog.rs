@@ -8,6 +8,8 @@
 //! | `alias/ARN/NAME` | [`Alias`] |
 //! | `schedule/ARN/NAME` | [`Schedule`] |
 //! | `due/TIME/ARN/NAME` | [`Due`]: the next tick of each schedule, the earliest first |
+//! | `trigger/ARN/NAME` | [`Trigger`] |
+//! | `policy/ARN`, `policies` | Herd's [`Policy`](quorate_herd::Policy) of a machine or an activity; what tells nodes of a change |
 //! | `deleting/ARN` | the ARN of a machine whose deletion is not finished |
 //! | `activity/ARN` | [`Activity`] |
 //! | `tags/ARN` | the tags of a machine or an activity, as a list of [`Tag`] |
@@ -57,6 +59,9 @@ pub struct StateMachine {
     pub last_alias: u64,
     /// A hash of `publish` and `versionDescription` of the request that created it, to recognize that request.
     pub publication: u64,
+    /// Whether it has a limit, which a node that starts it then has to know. From feature level 15 on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_limited: bool,
 }
 
 /// One revision of a machine.
@@ -119,6 +124,54 @@ pub struct Schedule {
     pub input: String,
     /// The next tick, if there is one.
     pub due: Option<Millis>,
+    /// This and the following from feature level 15 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overlap: Option<Overlap>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_paused: bool,
+    /// With a rule for overlaps: the last tick that was allowed to start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last: Option<Millis>,
+}
+
+/// What a tick does while the execution of the last one runs, other than starting beside it.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum Overlap {
+    /// It starts nothing.
+    Skip,
+    /// It stops that execution, and starts its own when that one has ended.
+    Replace,
+}
+
+/// Starts an execution for each message or change.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct Trigger {
+    /// Each request that writes the trigger gives it a new one.
+    pub id: String,
+    /// The ARN of the machine, or of one of its versions or aliases.
+    pub target: String,
+    pub source: TriggerSource,
+    pub author: Option<String>,
+    pub is_paused: bool,
+    /// All changes up to here have their executions.
+    pub position: Option<String>,
+    /// Why it starts nothing now.
+    pub problem: Option<String>,
+    /// What it has last missed.
+    pub gap: Option<String>,
+}
+
+/// What a trigger reads.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TriggerSource {
+    /// The changes of the keys with this prefix.
+    Prefix(String),
+    /// The messages of this queue of SQS.
+    QueueUrl(String),
 }
 
 /// When a schedule ticks.
@@ -161,6 +214,7 @@ pub mod key {
     use quorate_states_language::time::Millis;
 
     pub const DUE: &str = "due/";
+    pub const TRIGGERS: &str = "trigger/";
 
     pub fn machine(arn: &str) -> String {
         ["machine/", arn].concat()
@@ -184,6 +238,10 @@ pub mod key {
 
     pub fn schedule(machine_arn: &str, name: &str) -> String {
         format!("schedule/{machine_arn}/{name}")
+    }
+
+    pub fn trigger(machine_arn: &str, name: &str) -> String {
+        format!("{TRIGGERS}{machine_arn}/{name}")
     }
 
     pub fn due(at: Millis, machine_arn: &str, name: &str) -> String {

@@ -21,7 +21,7 @@ impl Api {
         let list = if concern == Concern::Parked { "parked" } else { "stuck" };
         let page = Page::new(request, &json!([list, machine]).to_string())?;
         let after = page.position.as_deref().map(read_place).transpose()?;
-        let filter = search::filter(request);
+        let filter = search::filter(request)?;
         let is_wanted = |one: &Concerned| {
             let is_of_machine =
                 |machine: &String| Arn::execution(&one.summary.arn).is_ok_and(|arn| arn.machine() == *machine);

@@ -76,7 +76,7 @@ impl Api {
                 format!("This node already tests {STATE_TESTS_MAX} states. Try again."),
             ));
         };
-        let has_mock = request.get("mock").is_some();
+        let (has_mock, role_arn) = (request.get("mock").is_some(), request.owned("roleArn").unwrap_or_default());
         let (mut request, now) = (request.into_value(), self.herd.time.now());
         request["region"] = json!(caller.region());
         request["account"] = json!(caller.account());
@@ -96,7 +96,7 @@ impl Api {
             while let Some((call, reply)) = received.recv().await {
                 let outcome = match has_mock {
                     true => Ok(Err(CallFailure::new("States.TaskFailed", "A test with a mock carries out no task"))),
-                    false => tokio::time::timeout_at(deadline, carry_out(call, &id, caller)).await,
+                    false => tokio::time::timeout_at(deadline, carry_out(call, &id, &role_arn, caller)).await,
                 };
                 let late = || CallFailure::unknown("States.Timeout", "The test took more than five minutes");
                 reply.send(outcome.unwrap_or_else(|_| Err(late()))).ok();
@@ -151,7 +151,7 @@ fn invalid_definition(errors: &[Diagnostic]) -> Exception {
 }
 
 /// Carries out the task of a test, with the rights of the sender.
-async fn carry_out(call: Call, test_id: &str, caller: &dyn Caller) -> Result<Value, CallFailure> {
+async fn carry_out(call: Call, test_id: &str, test_role: &str, caller: &dyn Caller) -> Result<Value, CallFailure> {
     let Call::Invoke { resource, parameters, attempt, role_arn, .. } = call else {
         return Err(CallFailure::new("States.TaskFailed", "TestState can only call a task's resource. Give a mock."));
     };
@@ -168,6 +168,8 @@ async fn carry_out(call: Call, test_id: &str, caller: &dyn Caller) -> Result<Val
             run: test_id.to_owned(),
             author: caller.user(),
             role_arn,
+            machine_role_arn: test_role.to_owned(),
+            trace_parent: None,
         })
         .await
 }

@@ -4,7 +4,7 @@
 //! 2. Its running executions are stopped.
 //! 3. When none runs any more, its executions are forgotten, which frees their names for a new machine with the same ARN.
 //!    One that has ended may have calls left, such as that of a `ResultWriter`. It stays until a later round.
-//! 4. When none is left, its schedules, aliases and versions are deleted, some at a time, and with the last ones the machine and the note.
+//! 4. When none is left, its schedules, triggers, aliases and versions are deleted, some at a time, and with the last ones the machine and the note.
 //!
 //! The request does what it can at once, which is all of it for a small machine that is idle. The node that leads does the rest. Every
 //! step may be repeated by any node. A start that read the machine before step 1 may come after step 3; its execution has its own copy of
@@ -17,7 +17,7 @@ use quorate_herd::{Error, Filter};
 use quorate_states_language::execution::{Input, Status};
 
 use crate::arn::Arn;
-use crate::catalog::{ATTEMPTS_MAX, Alias, Change, Schedule, StateMachine, Stored, Version, key};
+use crate::catalog::{ATTEMPTS_MAX, Alias, Change, Schedule, StateMachine, Stored, Trigger, Version, key};
 use crate::exception::Exception;
 use crate::shape::Request;
 use crate::wire::empty;
@@ -86,8 +86,10 @@ impl Api {
         let Some(Stored { value: machine, .. }) = self.doomed_machine(arn).await? else { return Ok(()) };
         if self.for_each_execution(&machine, Some(Status::Running), |execution| self.abort(execution, arn)).await? == 0
         {
-            self.for_each_execution(&machine, None, async |execution| self.herd.expiry.forget(&execution).await)
-                .await?;
+            self.for_each_execution(&machine, None, async |execution| {
+                self.herd.expiry.forget(&execution).await.map(drop)
+            })
+            .await?;
             while self.delete_parts(arn, &machine.id).await? {}
         }
         Ok(())
@@ -135,16 +137,19 @@ impl Api {
             return Ok(false);
         }
         let schedules = self.read_many::<Schedule>(&key::schedule(arn, ""), None, PARTS_MAX).await?;
+        let triggers = self.read_many::<Trigger>(&key::trigger(arn, ""), None, PARTS_MAX).await?;
         let aliases = self.read_many::<Alias>(&key::alias(arn, ""), None, PARTS_MAX).await?;
         let versions = self.read_many::<Version>(&key::versions(arn), None, PARTS_MAX).await?;
-        let largest_count = schedules.len().max(aliases.len()).max(versions.len());
+        let largest_count = schedules.len().max(triggers.len()).max(aliases.len()).max(versions.len());
         let mut change = Change::default();
         schedules.into_iter().for_each(|schedule| schedules::remove(arn, schedule, &mut change));
+        triggers.into_iter().for_each(|trigger| change.delete(trigger.key));
         aliases.into_iter().for_each(|alias| change.delete(alias.key));
         versions.into_iter().for_each(|version| versions::remove(&mut machine.value, version, &mut change));
         if largest_count == PARTS_MAX {
             return self.commit_to(&machine, change).await;
         }
+        self.delete_policy(arn, &mut change).await?;
         change.expect(machine.key.clone(), machine.revision);
         for key in [machine.key, key::source(&machine.value.source), key::tags(arn), key::deleting(arn)] {
             change.delete(key);

@@ -90,11 +90,15 @@ fn name_of(receipt: Receipt) -> &'static str {
 }
 
 fn task(Assignment { activity, task, is_redelivered }: Assignment) -> Value {
-    json!({
+    let mut item = json!({
         "activity": activity,
         "taskToken": task.token,
         "input": task.input,
         "operationId": task.operation_id,
         "redelivered": is_redelivered,
-    })
+    });
+    if let Some(trace_parent) = task.trace_parent {
+        item["traceParent"] = trace_parent.into();
+    }
+    item
 }

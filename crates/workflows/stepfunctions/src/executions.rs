@@ -1,9 +1,9 @@
-//! Describes, awaits, stops, parks and redrives executions, and pages through their histories.
+//! Describes, awaits, stops, parks, redrives and deletes executions, and pages through their histories.
 
 use std::time::Duration;
 
 use quorate_herd::time::timeout;
-use quorate_herd::{Concern, Record, Summary};
+use quorate_herd::{Concern, Record, Removal, Replacement, Summary};
 use quorate_states_language::execution::{Description, Input, Refusal, SKIP, Status};
 use quorate_states_language::json::without_nulls;
 use serde_json::{Value, json};
@@ -13,11 +13,14 @@ use crate::exception::Exception;
 use crate::page::Page;
 use crate::shape::Request;
 use crate::start::Note;
-use crate::wire::{answer, date};
+use crate::wire::{answer, date, empty};
 use crate::{Answer, Api, Caller};
 
 /// How long `StopExecution` waits for the children of an execution to end.
 const CHILDREN_WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// How many waiting tasks a description lists.
+const WAITS_MAX: usize = 100;
 
 /// The members of an event's details that `includeExecutionData: false` leaves out.
 const EXECUTION_DATA: [&str; 6] =
@@ -25,35 +28,41 @@ const EXECUTION_DATA: [&str; 6] =
 
 impl Api {
     pub(crate) async fn describe_execution(&self, request: &Request) -> Answer {
-        let (_, record) = self.execution(request).await?;
-        let described = record.execution.describe();
-        let mut outcome = outcome(&record, &described, request);
-        outcome["mapRunArn"] = json!(record.map_run_arn);
-        outcome["stateMachineVersionArn"] = json!(described.start.version_arn);
-        outcome["stateMachineAliasArn"] = json!(described.start.alias_arn);
-        outcome["testCase"] = json!(described.start.mocks.as_ref().map(|case| &case.name));
-        outcome["redriveCount"] = json!(described.redrive_count);
-        outcome["redriveDate"] = json!(described.redriven.map(date));
-        outcome["redriveStatus"] = json!(match (described.not_redrivable, &record.map_run_arn) {
-            (Some(_), _) => "NOT_REDRIVABLE",
-            (None, Some(_)) if described.status != Status::Running => "REDRIVABLE_BY_MAP_RUN",
-            (None, _) => "REDRIVABLE",
-        });
-        outcome["redriveStatusReason"] = json!(described.not_redrivable);
-        if !described.active_states.is_empty() {
-            outcome["activeStates"] = json!(described.active_states);
-        }
-        outcome["compensation"] = json!(described.compensation);
-        answer(outcome)
+        answer(description(&self.execution(request).await?.1, request))
     }
 
-    /// Describes an execution when it has ended, or else when the time is up.
+    /// Describes an execution when it has ended, or else when the time is up. The answer also has what AWS's lacks.
     pub(crate) async fn wait_for_execution(&self, request: &Request) -> Answer {
         let arn = Arn::execution(request.text("executionArn"))?.text;
         if let Some(millis) = request.number("waitMillis") {
             timeout(Duration::from_millis(millis), self.herd.records.ended(arn)).await.transpose()?;
         }
-        self.describe_execution(request).await
+        let (_, record) = self.execution(request).await?;
+        let (execution, mut described) = (&record.execution, description(&record, request));
+        let unless_empty = |items: Vec<Value>| json!(Some(items).filter(|items| !items.is_empty()));
+        described["labels"] = json!(Some(execution.labels()).filter(|labels| !labels.is_empty()));
+        described["priority"] = json!(Some(execution.started_with().priority).filter(|priority| *priority != 0));
+        described["waitsForLimit"] = json!(record.waits_for_limit().then_some(true));
+        described["waits"] = unless_empty(execution.waits().take(WAITS_MAX).collect());
+        described["unreadSignals"] = unless_empty(execution.unread_signals().map(Value::from).collect());
+        described["traceId"] = json!(execution.trace_id());
+        answer(described)
+    }
+
+    pub(crate) async fn delete_execution(&self, request: &Request) -> Answer {
+        let (arn, record) = self.execution(request).await?;
+        if record.map_run_arn.is_some() {
+            return Err(Exception::validation(
+                "The child of a map run is kept for its parent, so it cannot be deleted",
+            ));
+        }
+        match self.herd.expiry.forget(arn.text).await? {
+            Removal::Gone => empty(),
+            Removal::Kept => Err(Exception::client(
+                "ConflictException",
+                format!("'{}' runs, or still releases what it held. Stop it, and try again", arn.text),
+            )),
+        }
     }
 
     pub(crate) async fn stop_execution(&self, request: &Request, caller: &dyn Caller) -> Answer {
@@ -102,7 +111,14 @@ impl Api {
         {
             return Err(refused("State machine is in DELETING status"));
         }
-        let redriven = self.herd.steps.redrive(arn.text, request.owned("clientToken")).await?;
+        let token = request.owned("clientToken");
+        let redriven = match request.optional("stateMachineArn") {
+            None => self.herd.steps.redrive(arn.text, token).await?,
+            Some(target) => {
+                let mended = self.herd.steps.mend(arn.text, token, self.replacement(&arn, target).await?).await?;
+                mended.map_err(|why| refused(&format!("The execution does not fit that definition: {why}")))?
+            }
+        };
         match redriven.ok_or_else(|| Exception::no_execution(arn.text))? {
             Ok(record) => answer(
                 json!({"redriveDate": date(record.execution.describe().redriven.unwrap_or_else(|| self.herd.time.now()))}),
@@ -110,6 +126,23 @@ impl Api {
             Err(Refusal::NotRedrivable(reason)) => Err(refused(reason)),
             Err(_) => Err(refused("Execution cannot be redriven")),
         }
+    }
+
+    /// The definition to which the ARN of an execution's machine, or of a version or an alias of it, leads now.
+    async fn replacement(&self, execution: &Arn<'_>, target: &str) -> Result<Replacement, Exception> {
+        let (target, machine_arn) = (Arn::qualified(target)?, execution.machine());
+        if target.machine() != machine_arn {
+            return Err(Exception::validation(
+                "A redrive can name only a definition of the execution's own state machine",
+            ));
+        }
+        let (_, version, runnable) = self.resolve(&target, &machine_arn, self.herd.cluster.random()).await?;
+        Ok(Replacement {
+            program: runnable.program.clone(),
+            version_arn: version.map(|number| format!("{machine_arn}:{number}")),
+            alias_arn: target.alias().map(|_| target.text.to_owned()),
+            role_arn: runnable.role_arn.clone(),
+        })
     }
 
     pub(crate) async fn get_history(&self, request: &Request) -> Answer {
@@ -149,6 +182,29 @@ impl Api {
     }
 }
 
+/// What `DescribeExecution` answers.
+fn description(record: &Record, request: &Request) -> Value {
+    let described = record.execution.describe();
+    let mut outcome = outcome(record, &described, request);
+    outcome["mapRunArn"] = json!(record.map_run_arn);
+    outcome["stateMachineVersionArn"] = json!(described.start.version_arn);
+    outcome["stateMachineAliasArn"] = json!(described.start.alias_arn);
+    outcome["testCase"] = json!(described.start.mocks.as_ref().map(|case| &case.name));
+    outcome["redriveCount"] = json!(described.redrive_count);
+    outcome["redriveDate"] = json!(described.redriven.map(date));
+    outcome["redriveStatus"] = json!(match (described.not_redrivable, &record.map_run_arn) {
+        (Some(_), _) => "NOT_REDRIVABLE",
+        (None, Some(_)) if described.status != Status::Running => "REDRIVABLE_BY_MAP_RUN",
+        (None, _) => "REDRIVABLE",
+    });
+    outcome["redriveStatusReason"] = json!(described.not_redrivable);
+    if !described.active_states.is_empty() {
+        outcome["activeStates"] = json!(described.active_states);
+    }
+    outcome["compensation"] = json!(described.compensation);
+    outcome
+}
+
 /// The members that `DescribeExecution` and `StartSyncExecution` both answer.
 pub fn outcome(record: &Record, described: &Description, request: &Request) -> Value {
     let is_included = request.wants_data();
@@ -185,6 +241,7 @@ pub fn item(summary: &Summary, map_run_arn: Option<&str>, concern: Option<(Conce
         "stateMachineAliasArn": summary.alias_arn,
         "redriveCount": summary.redrive_count,
         "redriveDate": summary.redriven.map(date),
+        "labels": Some(&summary.labels).filter(|labels| !labels.is_empty()),
         "compensation": reason(Concern::Parked).map(|reason| json!({"status": "PARKED", "reason": reason})),
         "stuck": reason(Concern::Stuck).map(|reason| json!({"reason": reason})),
     }))

@@ -132,7 +132,7 @@ fn iteration_text(indexes: &[u64]) -> String {
     indexes.iter().map(u64::to_string).collect::<Vec<_>>().join(".")
 }
 
-fn picture(definition: &Definition, progress: Option<&Progress>, is_svg: bool) -> Value {
+pub fn picture(definition: &Definition, progress: Option<&Progress>, is_svg: bool) -> Value {
     if is_svg {
         return json!({"svg": graph(definition, &progress.map(Progress::marks).unwrap_or_default())});
     }

@@ -1,4 +1,4 @@
-//! Tasks that call this API: `states:startExecution` and `aws-sdk:sfn:*`. They take the way of any request, with the author's rights.
+//! Tasks that call this API: `states:startExecution`, `aws-sdk:sfn:*` and `quorate:sendSignal`. They take the way of any request, with the author's rights.
 //!
 //! On AWS these tasks go through a Java SDK, and definitions depend on what that does: members begin with a capital, data may be given
 //! as JSON instead of text, and errors are named after Java's classes. The two resources use different generations of that SDK.
@@ -36,7 +36,7 @@ enum Integration {
 }
 
 impl Api {
-    /// Carries out a task on `states:startExecution` or `aws-sdk:sfn:*`. Returns `None` for any other resource.
+    /// Carries out a task on `states:startExecution`, `aws-sdk:sfn:*` or `quorate:sendSignal`. Returns `None` for any other resource.
     pub fn invoke<'a>(
         &'a self,
         invocation: &'a Invocation,
@@ -46,12 +46,18 @@ impl Api {
             let Resource::Service { service, operation, .. } = &invocation.resource else { return None };
             let integration = match (service.as_str(), operation.as_str()) {
                 ("states", "startExecution") => Integration::Optimized,
-                ("aws-sdk:sfn", _) => Integration::Sdk,
+                ("aws-sdk:sfn", _) | ("quorate", "sendSignal") => Integration::Sdk,
                 _ => return None,
             };
             let origin = origin_of(invocation);
             let request_id = uuid(origin.rotate_left(64));
-            let outcome = self.send(operation, &invocation.parameters, caller, origin).await;
+            let outcome = match invocation.resource.sends_signal() {
+                true => self.send(Operation::SignalExecution, &signal_parameters(invocation), caller, origin).await,
+                false => match callable(operation) {
+                    Ok(operation) => self.send(operation, &invocation.parameters, caller, origin).await,
+                    Err(exception) => Err(exception),
+                },
+            };
             let outcome = outcome.and_then(|answer| result(&answer, integration, &request_id));
             Some(outcome.map_err(|exception| failure(&exception, integration, &request_id)))
         })
@@ -78,7 +84,8 @@ impl Api {
             let Some(Ok(mut request)) = given.map(|given| Request::new(given, members)) else { return Ok(None) };
             let Ok(need) = permission::need(Operation::StartExecution, &request) else { return Ok(None) };
             let permission = caller.check(need).await;
-            let order = Order { is_cancelled: true, ..Order::new(&mut request, Some(origin)) };
+            let Ok(order) = Order::new(&mut request, caller, Some(origin)) else { return Ok(None) };
+            let order = Order { is_cancelled: true, ..order };
             let stored = match permission {
                 Ok(()) => self.start(order.clone()).await.map(drop),
                 Err(refusal) => Err(refusal),
@@ -91,12 +98,7 @@ impl Api {
         })
     }
 
-    async fn send(&self, name: &str, parameters: &Value, caller: &dyn Caller, origin: u128) -> Answer {
-        // A test within a test could go on without end, and each holds a thread.
-        let operation = Operation::of_target(&format!("AWSStepFunctions.{}", capitalized(name)));
-        let Some(operation) = operation.filter(|operation| *operation != Operation::TestState) else {
-            return Err(Exception::client("UnknownOperationException", format!("A task cannot call '{name}'")));
-        };
+    async fn send(&self, operation: Operation, parameters: &Value, caller: &dyn Caller, origin: u128) -> Answer {
         let Value::Object(parameters) = parameters else {
             return Err(Exception::validation("The parameters of the task must be a JSON object"));
         };
@@ -106,7 +108,10 @@ impl Api {
         }
         let is_idempotent = matches!(
             operation,
-            Operation::StartExecution | Operation::StartSyncExecution | Operation::RedriveExecution
+            Operation::StartExecution
+                | Operation::StartSyncExecution
+                | Operation::RedriveExecution
+                | Operation::SignalExecution
         );
         let mut unknown = None;
         loop {
@@ -125,6 +130,33 @@ impl Api {
             sleep(RETRY_PAUSE).await;
         }
     }
+}
+
+fn callable(name: &str) -> Result<Operation, Exception> {
+    // A test within a test could go on without end, and each holds a thread.
+    let operation = Operation::of_target(&format!("AWSStepFunctions.{}", capitalized(name)));
+    let unknown = || Exception::client("UnknownOperationException", format!("A task cannot call '{name}'"));
+    operation.filter(|operation| *operation != Operation::TestState).ok_or_else(unknown)
+}
+
+/// The parameters of `quorate:sendSignal` as those of the request. All attempts of the task send one signal.
+fn signal_parameters(invocation: &Invocation) -> Value {
+    let mut parameters = invocation.parameters.clone();
+    let Some(members) = parameters.as_object_mut() else { return parameters };
+    members.entry("Id").or_insert_with(|| {
+        json!(uuid(xxh3_128(json!([invocation.run, invocation.operation_id]).to_string().as_bytes())))
+    });
+    if let Some(payload) = members.get_mut("Payload") {
+        *payload = data::text(payload).into();
+    }
+    // `MACHINE:NAME` is in the region and the account of the sender.
+    if let Some(Value::String(name)) =
+        members.get_mut("ExecutionArn").filter(|arn| arn.as_str().is_some_and(|it| !it.starts_with("arn:")))
+    {
+        let home: Vec<_> = invocation.execution_arn.split(':').take(5).collect();
+        *name = format!("{}:execution:{name}", home.join(":"));
+    }
+    parameters
 }
 
 /// What tells one attempt of a task from all others.
@@ -188,7 +220,7 @@ fn result(answer: &str, integration: Integration, request_id: &str) -> Result<Va
 fn sdk_value(value: Value) -> Value {
     let member = |(name, value): (String, Value)| {
         let value = match name.as_str() {
-            "operationId" | "activeStates" | "compensation" => return None,
+            "operationId" | "traceParent" | "labels" | "activeStates" | "compensation" => return None,
             "variableReferences" | "assignedVariables" => value, // their keys are the user's
             _ if name == "timestamp" || name.ends_with("Date") => json!(time::text(millis(&value))),
             _ => sdk_value(value),

@@ -1,8 +1,8 @@
 //! The API of AWS Step Functions on Herd: AWS's JSON protocol, without HTTP and without users.
 //!
 //! Every request takes the same way, also one that a task sends: `operation` names its members, `shape` checks them, `permission` says
-//! what the sender needs, and one handler answers. Handlers keep nothing but a cache: machines, versions, aliases, activities, tags and
-//! schedules are documents in Herd's catalog (`catalog`), so any node answers any request.
+//! what the sender needs, and one handler answers. Handlers keep nothing but a cache: machines, versions, aliases, activities, tags,
+//! schedules, triggers and policies are documents in Herd's catalog (`catalog`), so any node answers any request.
 //!
 //! Rejected: types generated from AWS's model, because the model lacks most rules, and the wording of every error.
 //! Source: the API reference of AWS Step Functions, and recorded answers of the service.
@@ -24,21 +24,27 @@ mod map_runs;
 mod operation;
 mod page;
 mod permission;
+mod policies;
 mod programs;
 mod redaction;
+mod rehearsals;
 mod schedules;
 mod search;
 mod shape;
+mod signals;
 mod start;
 mod tags;
 mod test_cases;
 #[cfg(test)]
 mod tests;
+mod times;
+mod triggers;
 mod versions;
 mod wire;
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -50,6 +56,7 @@ use serde_json::Value;
 use tokio::sync::{Mutex, Semaphore};
 
 pub use crate::arn::DEFAULT_ACCOUNT;
+pub use crate::catalog::TriggerSource;
 pub use crate::definitions::Review;
 pub use crate::exception::Exception;
 use crate::operation::Operation;
@@ -57,6 +64,7 @@ pub use crate::permission::{Need, Right};
 use crate::programs::Programs;
 use crate::shape::Request;
 pub use crate::test_cases::read_mock_file;
+pub use crate::triggers::{Batch, Feed, Message, Sources, Subscriber};
 
 /// How often the node that leads looks for schedules that are due and for deletions to finish.
 const BACKGROUND_INTERVAL: Duration = Duration::from_millis(500);
@@ -73,6 +81,8 @@ pub struct Api {
     parses: Arc<Semaphore>,
     replays: Arc<Semaphore>,
     state_tests: Arc<Semaphore>,
+    sources: Arc<OnceLock<Arc<dyn Sources>>>,
+    failing_triggers: Arc<AtomicU64>,
 }
 
 /// The sender of a request.
@@ -88,6 +98,14 @@ pub trait Caller: Send + Sync {
     /// What AWS's SDKs send as `amz-sdk-invocation-id`: the same for all attempts of one request.
     fn invocation_id(&self) -> Option<String> {
         None
+    }
+    /// The `traceparent` of its request.
+    fn trace_parent(&self) -> Option<&str> {
+        None
+    }
+    /// Whether the `roleArn` of a machine gives its tasks rights, so that whoever changes it becomes the author.
+    fn assumes_roles(&self) -> bool {
+        false
     }
     /// Fails unless the sender has what a request needs.
     fn check<'a>(&'a self, need: Need<'a>) -> BoxFuture<'a, Result<(), Exception>>;
@@ -126,7 +144,14 @@ impl Api {
             parses: Arc::new(Semaphore::new(definitions::PARSES_MAX)),
             replays: Arc::new(Semaphore::new(graphs::REPLAYS_MAX)),
             state_tests: Arc::new(Semaphore::new(definitions::STATE_TESTS_MAX)),
+            sources: Arc::default(),
+            failing_triggers: Arc::default(),
         }
+    }
+
+    /// Says what triggers read. Only the first call counts.
+    pub fn set_sources(&self, sources: Arc<dyn Sources>) {
+        self.sources.get_or_init(|| sources);
     }
 
     /// Whether a request with this `X-Amz-Target` writes nothing while there are no workflows. Without an activity, no task can be taken.
@@ -154,14 +179,15 @@ impl Api {
         })
     }
 
-    /// Does the cluster's background work while this node leads: it starts scheduled executions and finishes deletions. Never returns.
+    /// Does the cluster's background work while this node leads: it starts the executions of schedules and triggers, and finishes deletions. Never returns.
     pub fn run(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             let last_checked = Mutex::default();
             tokio::join!(
                 self.repeat("schedules", || self.correct_schedules(&last_checked)),
                 self.repeat("schedules", || self.fire_schedules()),
-                self.repeat("deletions", || self.finish_deletions())
+                self.repeat("deletions", || self.finish_deletions()),
+                self.follow_triggers()
             );
         })
     }
@@ -186,8 +212,8 @@ impl Api {
         let only_sees = matches!(need, Need::Machine(Right::See, _));
         caller.check(need).await?;
         match operation {
-            Operation::StartExecution => self.start_execution(request, origin).await,
-            Operation::StartSyncExecution => self.start_sync_execution(request, origin).await,
+            Operation::StartExecution => self.start_execution(request, caller, origin).await,
+            Operation::StartSyncExecution => self.start_sync_execution(request, caller, origin).await,
             // The future of all other handlers is large, and starting an execution should not have to move it.
             _ if only_sees => {
                 let answer = Box::pin(self.handle(operation, request, caller)).await?;
@@ -205,14 +231,17 @@ impl Api {
             CreateStateMachine => self.create_machine(&request, caller).await,
             CreateStateMachineAlias => self.create_alias(&request).await,
             DeleteActivity => self.delete_activity(&request).await,
+            DeleteExecution => self.delete_execution(&request).await,
             DeleteSchedule => self.delete_schedule(&request).await,
             DeleteStateMachine => self.delete_machine(&request).await,
             DeleteStateMachineAlias => self.delete_alias(&request).await,
             DeleteStateMachineVersion => self.delete_version(&request).await,
+            DeleteTrigger => self.delete_trigger(&request).await,
             DescribeActivity => self.describe_activity(&request).await,
             DescribeExecution => self.describe_execution(&request).await,
             DescribeGraph => self.describe_graph(&request).await,
             DescribeMapRun => self.describe_map_run(&request).await,
+            DescribePolicy => self.describe_policy(&request).await,
             DescribeStateMachine => self.describe_machine(&request).await,
             DescribeStateMachineAlias => self.describe_alias(&request).await,
             DescribeStateMachineForExecution => self.describe_machine_for_execution(&request).await,
@@ -221,7 +250,7 @@ impl Api {
             GetActivityTask => self.get_activity_task(&request).await,
             GetExecutionHistory => self.get_history(&request).await,
             ListActivities => self.list_activities(&request, caller).await,
-            ListExecutions | FindExecutions => self.list_executions(&request).await,
+            ListExecutions | FindExecutions => self.list_executions(operation, &request).await,
             ListMapRuns => self.list_map_runs(&request).await,
             ListOperations => self.list_operations(&request).await,
             ListParkedExecutions => self.list_concerned(&request, Concern::Parked).await,
@@ -230,16 +259,23 @@ impl Api {
             ListStateMachineVersions => self.list_versions(&request).await,
             ListStateMachines => self.list_machines(&request, caller).await,
             ListTagsForResource => self.list_tags(&request).await,
+            ListTriggers => self.list_triggers(&request).await,
             ListVisits => self.list_visits(&request).await,
             ParkExecution => self.park_execution(&request).await,
+            PauseSchedule => self.pause_schedule(&request).await,
             PublishStateMachineVersion => self.publish_version(&request).await,
+            PutLimit => self.put_limit(request).await,
+            PutRetention => self.put_retention(request).await,
             PutSchedule => self.put_schedule(&request).await,
+            PutTrigger => self.put_trigger(&request, caller).await,
             RedriveExecution => self.redrive_execution(&request).await,
             SendTaskFailure => self.send_task_failure(&request).await,
             SendTaskHeartbeat => self.send_task_heartbeat(&request).await,
             SendTaskSuccess => self.send_task_success(&request).await,
+            SignalExecution => self.signal_execution(request, caller.invocation_id()).await,
             StopExecution => self.stop_execution(&request, caller).await,
             TagResource => self.tag_resource(&request).await,
+            TestDefinition => self.test_definition(&request, caller).await,
             TestState => self.test_state(request, caller).await,
             UntagResource => self.untag_resource(&request).await,
             UpdateMapRun => self.update_map_run(&request).await,

@@ -221,6 +221,9 @@ fn revise(mut source: Source, request: &Request, caller: &dyn Caller) -> Result<
     }
     if let Some(role_arn) = request.owned("roleArn") {
         arn::check_role(&role_arn)?;
+        if caller.assumes_roles() && settings.role_arn != role_arn {
+            settings.author = caller.user();
+        }
         settings.role_arn = role_arn;
     }
     if let Some(given) = request.get("loggingConfiguration") {

@@ -3,10 +3,13 @@
 //! Source: the model `states-2016-11-23` that AWS's SDKs are generated from.
 
 use quorate_states_language::json::DATA_BYTES_MAX;
+use quorate_states_language::mock_file::TEST_CASE_BYTES_MAX;
 
-use crate::shape::Shape::{self, Boolean, Data, Enum, Integer, List, Pattern, Percentage, Sensitive, Structure, Text};
+use crate::shape::Shape::{
+    self, Boolean, Data, Enum, Integer, List, Object, Pattern, Percentage, Sensitive, Structure, Text,
+};
 use crate::shape::{Member, optional, required};
-use crate::{exchange, schedules};
+use crate::{exchange, policies, schedules, signals, triggers};
 
 /// The size of a definition.
 const DEFINITION_BYTES_MAX: usize = 1 << 20;
@@ -108,6 +111,17 @@ const UNTIL: Member = optional("untilMillis", Integer(0, i64::MAX));
 const FORMAT: Member = optional("format", Enum(&["json", "svg"]));
 const MAP: Member = optional("map", NAME);
 const ITERATION: Member = optional("iteration", Text(1, 256));
+const PRIORITY: Member = optional("priority", Integer(-100, 100));
+const LABELS: Member = optional("labels", Object);
+const SIGNAL_NAME: Member = required("name", Text(1, 128));
+const SIGNAL_ID: Member = optional("id", Text(1, 256));
+const PAYLOAD: Member = optional("payload", DATA);
+const SIGNALS: Member =
+    optional("signals", List(0, signals::WITH_START_MAX, &Structure("Signal", &[SIGNAL_NAME, PAYLOAD, SIGNAL_ID])));
+const PAUSED: Member = optional("paused", Boolean);
+const TRIGGER_NAME: Member = required("name", Pattern(1, triggers::NAME_CHARS_MAX, r"[a-zA-Z0-9_\-\.]+", is_plain));
+const LIMITED: Shape = Integer(0, policies::COUNT_MAX);
+const KEPT: Shape = Integer(1, policies::RETENTION_SECONDS_MAX);
 const REPORT: Shape = Structure("Report", &[TASK_TOKEN, optional("output", DATA), ERROR, CAUSE]);
 
 fn is_plain(name: &str) -> bool {
@@ -176,12 +190,13 @@ operations! {
         PublishStateMachineVersion: [MACHINE, optional("revisionId", Text(0, 256)), optional("description", DESCRIPTION)],
         RedriveExecution: [
             EXECUTION, optional("clientToken", Pattern(1, 64, "[!-~]+", |token| token.bytes().all(|byte| byte.is_ascii_graphic()))),
+            ANY_MACHINE,
         ],
         SendTaskFailure: [TASK_TOKEN, ERROR, CAUSE],
         SendTaskHeartbeat: [TASK_TOKEN],
         SendTaskSuccess: [TASK_TOKEN, required("output", DATA)],
-        StartExecution: [MACHINE, optional("name", NAME), INPUT, TRACE_HEADER],
-        StartSyncExecution: [MACHINE, optional("name", NAME), INPUT, TRACE_HEADER, INCLUDED_DATA],
+        StartExecution: [MACHINE, optional("name", NAME), INPUT, TRACE_HEADER, PRIORITY, LABELS, SIGNALS],
+        StartSyncExecution: [MACHINE, optional("name", NAME), INPUT, TRACE_HEADER, INCLUDED_DATA, PRIORITY, LABELS, SIGNALS],
         StopExecution: [EXECUTION, ERROR, CAUSE],
         TagResource: [RESOURCE, required("tags", TAGS)],
         TestState: [
@@ -206,9 +221,12 @@ operations! {
         ],
     }
     "Quorate" {
-        CountExecutions: [ANY_MACHINE, ANY_MAP_RUN, NAME_PART, NAME_PREFIX, NAME_EXACT, SINCE, UNTIL, PAGE_TOKEN],
+        CountExecutions: [ANY_MACHINE, ANY_MAP_RUN, NAME_PART, NAME_PREFIX, NAME_EXACT, SINCE, UNTIL, ERROR, LABELS, PAGE_TOKEN],
+        DeleteExecution: [EXECUTION],
         DeleteSchedule: [required("name", SCHEDULE_NAME), MACHINE],
+        DeleteTrigger: [TRIGGER_NAME, MACHINE],
         DescribeGraph: [optional("executionArn", ARN), ANY_MACHINE, MAP, ITERATION, FORMAT],
+        DescribePolicy: [RESOURCE],
         DrawDefinition: [required("definition", DEFINITION), FORMAT],
         ExchangeTasks: [
             optional("reports", List(0, exchange::REPORTS_MAX, &REPORT)), optional("activities", List(0, exchange::ACTIVITIES_MAX, &ARN)),
@@ -216,18 +234,31 @@ operations! {
             optional("workerName", NAME),
         ],
         FindExecutions: [
-            ANY_MACHINE, ANY_MAP_RUN, NAME_PART, NAME_PREFIX, NAME_EXACT, SINCE, UNTIL, PAGE_SIZE, PAGE_TOKEN,
+            ANY_MACHINE, ANY_MAP_RUN, NAME_PART, NAME_PREFIX, NAME_EXACT, SINCE, UNTIL, ERROR, LABELS, PAGE_SIZE, PAGE_TOKEN,
             optional("statusFilter", Enum(&["RUNNING", "SUCCEEDED", "FAILED", "TIMED_OUT", "ABORTED", "PARKED", "STUCK"])),
         ],
         ListOperations: [required("resource", Text(1, 1024))],
         ListParkedExecutions: [optional("stateMachineArn", ARN), PAGE_SIZE, PAGE_TOKEN],
         ListSchedules: [MACHINE],
+        ListTriggers: [MACHINE],
         ListVisits: [EXECUTION, required("state", NAME), MAP, ITERATION, PAGE_SIZE, PAGE_TOKEN],
         ParkExecution: [EXECUTION, optional("reason", Sensitive(0, 1000))],
+        PauseSchedule: [required("name", SCHEDULE_NAME), MACHINE, PAUSED],
+        PutLimit: [
+            RESOURCE, optional("concurrency", LIMITED), optional("rate", LIMITED), optional("periodSeconds", Integer(1, policies::PERIOD_SECONDS_MAX)),
+            optional("key", Text(1, 256)), optional("keyConcurrency", LIMITED), optional("keyRate", LIMITED),
+        ],
+        PutRetention: [
+            MACHINE, optional("succeededSeconds", KEPT), optional("failedSeconds", KEPT), optional("timedOutSeconds", KEPT), optional("abortedSeconds", KEPT),
+        ],
         PutSchedule: [
             required("name", SCHEDULE_NAME), MACHINE, optional("cron", Text(1, 256)),
             optional("everySeconds", Integer(1, schedules::INTERVAL_SECONDS_MAX)), optional("input", Data(0, schedules::INPUT_BYTES_MAX)),
+            optional("timeZone", Text(1, 64)), optional("overlap", Enum(&["ALLOW", "SKIP", "REPLACE"])), PAUSED,
         ],
+        PutTrigger: [TRIGGER_NAME, MACHINE, optional("prefix", Text(1, 1024)), optional("queueUrl", Text(1, 1024)), PAUSED],
+        SignalExecution: [EXECUTION, SIGNAL_NAME, PAYLOAD, SIGNAL_ID],
+        TestDefinition: [required("definition", DEFINITION), INPUT, optional("mocks", Data(0, TEST_CASE_BYTES_MAX))],
         WaitForExecution: [EXECUTION, optional("waitMillis", Integer(0, WAIT_MILLIS_MAX))],
     }
 }

@@ -25,7 +25,7 @@ pub enum Need<'a> {
 pub enum Right {
     /// Describe and list it and its executions.
     See,
-    /// Start, stop, park and redrive its executions, or poll for its tasks.
+    /// Start, signal, stop, park and redrive its executions, or poll for its tasks.
     Run,
     /// Create, update, tag and delete it.
     Change,
@@ -53,10 +53,16 @@ pub(crate) fn need(operation: Operation, request: &Request) -> Result<Need<'_>, 
         ListActivities => Ok(Need::Activity(See, None)),
 
         CreateStateMachine => Ok(Need::Machine(Change, Some(request.text("name")))),
-        UpdateStateMachine | DeleteStateMachine | PublishStateMachineVersion | PutSchedule | DeleteSchedule => {
-            on(Change, "stateMachineArn", &[MACHINE])
-        }
-        DescribeStateMachine | ListStateMachineAliases | ListStateMachineVersions | ListSchedules => {
+        UpdateStateMachine
+        | DeleteStateMachine
+        | PublishStateMachineVersion
+        | PutSchedule
+        | PauseSchedule
+        | DeleteSchedule
+        | PutTrigger
+        | DeleteTrigger
+        | PutRetention => on(Change, "stateMachineArn", &[MACHINE]),
+        DescribeStateMachine | ListStateMachineAliases | ListStateMachineVersions | ListSchedules | ListTriggers => {
             on(See, "stateMachineArn", &[MACHINE])
         }
         ListParkedExecutions if request.get("stateMachineArn").is_some() => on(See, "stateMachineArn", &[MACHINE]),
@@ -66,14 +72,17 @@ pub(crate) fn need(operation: Operation, request: &Request) -> Result<Need<'_>, 
         CreateStateMachineAlias => Ok(Need::Machine(Change, Some(crate::aliases::first_route(request)?.name))),
         UpdateStateMachineAlias | DeleteStateMachineAlias => on(Change, "stateMachineAliasArn", &[MACHINE]),
         DescribeStateMachineAlias => on(See, "stateMachineAliasArn", &[MACHINE]),
-        TagResource | UntagResource => on(Change, "resourceArn", &[MACHINE, ACTIVITY]),
-        ListTagsForResource => on(See, "resourceArn", &[MACHINE, ACTIVITY]),
+        TagResource | UntagResource | PutLimit => on(Change, "resourceArn", &[MACHINE, ACTIVITY]),
+        ListTagsForResource | DescribePolicy => on(See, "resourceArn", &[MACHINE, ACTIVITY]),
 
         StartExecution | StartSyncExecution => {
             let (arn, _) = crate::test_cases::split(request.text("stateMachineArn"));
             Ok(Need::Machine(Run, Some(Arn::parse(arn, &[MACHINE])?.name)))
         }
-        StopExecution | ParkExecution | RedriveExecution => on(Run, "executionArn", &[EXECUTION, EXPRESS]),
+        StopExecution | ParkExecution | RedriveExecution | SignalExecution => {
+            on(Run, "executionArn", &[EXECUTION, EXPRESS])
+        }
+        DeleteExecution => on(Change, "executionArn", &[EXECUTION, EXPRESS]),
         DescribeExecution
         | DescribeStateMachineForExecution
         | GetExecutionHistory
@@ -100,7 +109,7 @@ pub(crate) fn need(operation: Operation, request: &Request) -> Result<Need<'_>, 
         // The handler takes the first of these that is given.
         DescribeGraph if request.get("executionArn").is_some() => on(See, "executionArn", &[EXECUTION, EXPRESS]),
         DescribeGraph => on(See, "stateMachineArn", &[MACHINE]),
-        DrawDefinition => Ok(Need::User),
+        DrawDefinition | TestDefinition => Ok(Need::User),
         DescribeMapRun => on(See, "mapRunArn", &[MAP_RUN]),
         UpdateMapRun => on(Run, "mapRunArn", &[MAP_RUN]),
 

@@ -9,13 +9,16 @@
 //!
 //! A node whose clock is ahead leaves a next tick that is too far away. So each tick says when it was computed, and the node that leads
 //! computes it again if that time has not come yet. Such a node also sees an outage that never was, so what it skipped is made up for.
+//!
+//! With a rule for overlaps, a tick first writes into the schedule that it may start, and starts only then. So of two nodes that both
+//! believe that they lead, one cannot skip a tick that the other starts.
 
 use std::ops::Range;
 use std::time::Duration;
 
-use chrono::DateTime;
-use croner::Cron;
 use futures_util::future::join_all;
+use quorate_model::Feature;
+use quorate_states_language::execution::{Input, Status};
 use quorate_states_language::json::without_nulls;
 use quorate_states_language::time::{self, Millis};
 use serde_json::{Value, json};
@@ -23,10 +26,11 @@ use tokio::sync::Mutex;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::arn::Arn;
-use crate::catalog::{ATTEMPTS_MAX, Change, Due, Schedule, Stored, Times, key};
+use crate::catalog::{ATTEMPTS_MAX, Change, Due, Overlap, Schedule, Stored, Times, key};
 use crate::exception::Exception;
 use crate::shape::Request;
 use crate::start::{Order, check_input};
+use crate::times::time_zone;
 use crate::wire::{answer, date, empty};
 use crate::{Answer, Api};
 
@@ -64,25 +68,30 @@ impl Api {
         };
         let input = request.optional("input").unwrap_or("{}");
         check_input(input)?;
+        let overlap = request.get("overlap").and_then(|rule| serde_json::from_value(rule.clone()).ok());
+        let (time_zone, is_paused) = (request.owned("timeZone"), request.is_true("paused"));
+        let (target_arn, input) = (target.text.to_owned(), input.to_owned());
+        let mut wanted =
+            Schedule { target: target_arn, times, input, due: None, time_zone, overlap, is_paused, last: None };
+        self.check_schedule(&wanted).await?;
         let now = self.herd.time.now();
-        let first = self.next_tick(&times, now).await?;
+        let first = self.next_tick(&wanted, now).await?;
         let first = first.map_err(|reason| Exception::validation(format!("Invalid cron expression: {reason}")))?;
+        wanted.due = Some(first).filter(|_| !is_paused);
         let machine_arn = target.machine();
         for _ in 0..ATTEMPTS_MAX {
             let machine = self.active_machine(&machine_arn).await?;
             self.resolve(&target, &machine_arn, 0).await?;
-            let mut schedule = Schedule {
-                target: target.text.to_owned(),
-                times: times.clone(),
-                input: input.to_owned(),
-                due: Some(first),
-            };
+            let mut schedule = wanted.clone();
             let (schedules, mut change) = (self.schedules(&machine_arn).await?, Change::default());
             match schedules.iter().find(|old| old.name() == name) {
                 Some(old) => {
                     change = Change::after(old);
-                    if old.value.times == times {
-                        schedule.due = old.value.due.min(Some(first)); // a tick that is due now is not lost
+                    schedule.last = old.value.last;
+                    if (&old.value.times, &old.value.time_zone) == (&wanted.times, &wanted.time_zone)
+                        && !old.value.is_paused
+                    {
+                        schedule.due = old.value.due.min(wanted.due); // a tick that is due now is not lost
                     }
                     write(&machine_arn, name, old.value.due, &schedule, now, None, &mut change);
                 }
@@ -91,6 +100,46 @@ impl Api {
             }
             if self.commit_to(&machine, change).await? {
                 return answer(json!({"nextDate": schedule.due.map(date)}));
+            }
+        }
+        Err(Exception::contended())
+    }
+
+    async fn check_schedule(&self, schedule: &Schedule) -> Result<(), Exception> {
+        if let Some(name) = &schedule.time_zone {
+            time_zone(name).map_err(|reason| Exception::validation(format!("Invalid time zone: {reason}")))?;
+            if schedule.times.is_interval() {
+                return Err(Exception::validation("A time zone does not change an interval, so leave it out"));
+            }
+        }
+        if schedule.time_zone.is_some()
+            || schedule.overlap.is_some()
+            || schedule.is_paused
+            || schedule.times.is_of_aws()
+        {
+            let what = "a schedule with a time zone, a rule for overlaps, a pause or a form of AWS";
+            self.herd.steps.require(Feature::FourthExecutions, what).await?;
+        }
+        Ok(())
+    }
+
+    /// The ticks of a pause are not made up for.
+    pub(crate) async fn pause_schedule(&self, request: &Request) -> Answer {
+        let (machine_arn, name) = (Arn::qualified(request.text("stateMachineArn"))?.machine(), request.text("name"));
+        let is_paused = request.get("paused").is_none_or(|is_paused| *is_paused == true);
+        for _ in 0..ATTEMPTS_MAX {
+            let missing = || Exception::client("ResourceNotFound", format!("'{machine_arn}' has no schedule '{name}'"));
+            let mut stored = self.read::<Schedule>(&key::schedule(&machine_arn, name)).await?.ok_or_else(missing)?;
+            let (was_due, now) = (stored.value.due, self.herd.time.now());
+            if std::mem::replace(&mut stored.value.is_paused, is_paused) == is_paused {
+                return answer(json!({"nextDate": was_due.map(date)}));
+            }
+            self.check_schedule(&stored.value).await?;
+            stored.value.due = if is_paused { None } else { self.next_tick(&stored.value, now).await?.ok() };
+            let mut change = Change::after(&stored);
+            write(&machine_arn, name, was_due, &stored.value, now, None, &mut change);
+            if self.commit(change).await? {
+                return answer(json!({"nextDate": stored.value.due.map(date)}));
             }
         }
         Err(Exception::contended())
@@ -117,9 +166,10 @@ impl Api {
         self.machine(&machine_arn).await?;
         let schedules = self.schedules(&machine_arn).await?;
         let items = schedules.iter().map(|stored| {
-            let Schedule { target, times, input, due } = &stored.value;
+            let Schedule { target, times, input, due, time_zone, overlap, is_paused, .. } = &stored.value;
             let mut item =
-                json!({"name": stored.name(), "stateMachineArn": target, "input": input, "nextDate": due.map(date)});
+                json!({"name": stored.name(), "stateMachineArn": target, "input": input, "nextDate": due.map(date),
+                    "timeZone": time_zone, "overlap": overlap, "paused": is_paused.then_some(true)});
             match times {
                 Times::Cron(cron) => item["cron"] = json!(cron),
                 Times::EverySeconds(seconds) => item["everySeconds"] = json!(seconds),
@@ -131,15 +181,20 @@ impl Api {
 
     /// Fires the earliest ticks that are due, and returns the time until the next one.
     pub(crate) async fn fire_schedules(&self) -> Result<Duration, Exception> {
-        let (ticks, now) = (self.read_many::<Due>(key::DUE, None, BATCH_MAX).await?, self.herd.time.now());
-        let Some(first) = ticks.first() else { return Ok(Duration::MAX) };
-        let outcomes =
-            join_all(ticks.iter().filter(|tick| tick.value.at <= now).map(|tick| self.fire(&tick.value))).await;
-        // One schedule that cannot fire must not slow down the others.
-        match outcomes.iter().any(Result::is_ok) {
-            true => Ok(Duration::ZERO),
-            false => {
-                outcomes.into_iter().collect::<Result<(), _>>().map(|()| Duration::from_millis(first.value.at - now))
+        let mut after = None;
+        loop {
+            let (ticks, now) =
+                (self.read_many::<Due>(key::DUE, after.as_deref(), BATCH_MAX).await?, self.herd.time.now());
+            let (due, later) = ticks.split_at(ticks.partition_point(|tick| tick.value.at <= now));
+            // Schedules that cannot fire must not slow down the others.
+            if join_all(due.iter().map(|tick| self.fire(&tick.value))).await.iter().any(Result::is_ok) {
+                return Ok(Duration::ZERO);
+            }
+            match due.get(BATCH_MAX - 1) {
+                Some(last) => after = Some(last.key.clone()),
+                None => {
+                    return Ok(later.first().map_or(Duration::MAX, |next| Duration::from_millis(next.value.at - now)));
+                }
             }
         }
     }
@@ -161,7 +216,7 @@ impl Api {
         let stored = self.read::<Schedule>(&key::schedule(machine_arn, name)).await?;
         let Some(mut stored) = stored.filter(|stored| stored.value.due == Some(*at)) else { return Ok(()) };
         let after = skipped.as_ref().filter(|skipped| skipped.contains(&now)).map_or(now, |skipped| skipped.start);
-        let next = self.next_tick(&stored.value.times, after).await?;
+        let next = self.next_tick(&stored.value, after).await?;
         stored.value.due = Some(next.map_or(*at, |next| next.min(*at)));
         let mut change = Change::after(&stored);
         write(machine_arn, name, Some(*at), &stored.value, now, None, &mut change);
@@ -171,34 +226,63 @@ impl Api {
     pub(crate) async fn fire(&self, Due { at, machine_arn, name, skipped, .. }: &Due) -> Result<(), Exception> {
         let stored = self.read::<Schedule>(&key::schedule(machine_arn, name)).await?;
         let Some(mut stored) = stored.filter(|stored| stored.value.due == Some(*at)) else { return Ok(()) };
-        let execution_name = format!("{name}-{}", time::text(*at).replace(".000", "").replace(['-', ':'], ""));
-        let order = Order {
-            target: stored.value.target.clone(),
-            origin: Some(xxh3_128(format!("{machine_arn}/{execution_name}").as_bytes())),
-            name: Some(execution_name),
-            input: stored.value.input.clone(),
-            ..Order::default()
-        };
-        match self.start(order).await {
-            Ok(_) => {}
-            Err(exception) if exception.status >= 500 => return Err(exception),
-            Err(exception) if exception.name == "StateMachineDeleting" => {}
-            Err(exception) => tracing::warn!("the schedule {name} of {machine_arn} started no execution: {exception}"),
+        if let Some(overlap) = stored.value.overlap.filter(|_| stored.value.last != Some(*at)) {
+            let running = match stored.value.last {
+                Some(last) => self.running_execution(&order(machine_arn, name, &stored.value, last)).await?,
+                None => None,
+            };
+            match (running, overlap) {
+                (None, _) => {
+                    stored.value.last = Some(*at);
+                    let mut change = Change::after(&stored);
+                    change.put(stored.key.clone(), &stored.value);
+                    return self.commit(change).await.map(drop); // the next round starts it
+                }
+                (Some(arn), Overlap::Replace) => return self.stop_for_next_tick(&arn, name).await,
+                (Some(arn), Overlap::Skip) => {
+                    tracing::info!("the schedule {name} skips a tick, since {arn} still runs")
+                }
+            }
+        }
+        if stored.value.overlap.is_none() || stored.value.last == Some(*at) {
+            match self.start(order(machine_arn, name, &stored.value, *at)).await {
+                Ok(_) => {}
+                Err(exception) if exception.status >= 500 => return Err(exception),
+                Err(exception) if exception.name == "StateMachineDeleting" => {}
+                Err(exception) => {
+                    tracing::warn!("the schedule {name} of {machine_arn} started no execution: {exception}")
+                }
+            }
         }
         // If this node's time has just come back from the future, the next tick still follows from that future.
         let now = self.herd.time.now().max(*at);
         let after = now.saturating_sub(CATCH_UP_MILLIS_MAX).max(*at);
-        stored.value.due = self.next_tick(&stored.value.times, after).await?.ok();
+        stored.value.due = self.next_tick(&stored.value, after).await?.ok();
         let skipped = if after > *at { Some(*at..now) } else { skipped.clone() };
         let mut change = Change::after(&stored);
         write(machine_arn, name, Some(*at), &stored.value, now, skipped, &mut change);
         self.commit(change).await.map(drop)
     }
 
+    async fn running_execution(&self, order: &Order) -> Result<Option<String>, Exception> {
+        let Some(arn) = self.started_by(order).await? else { return Ok(None) };
+        let record = self.herd.records.load(&arn).await?;
+        Ok(record.filter(|record| record.execution.status() == Status::Running).map(|_| arn))
+    }
+
+    /// Fails while the execution undoes its steps, so that the tick stays due and holds up no other.
+    async fn stop_for_next_tick(&self, arn: &str, schedule: &str) -> Result<(), Exception> {
+        if self.herd.records.load(arn).await?.is_some_and(|record| record.execution.is_compensating()) {
+            return Err(Exception::contended());
+        }
+        let cause = Some(format!("The next tick of the schedule {schedule} replaces it"));
+        Ok(self.herd.steps.apply(arn, Input::Stop { error: None, cause }).await.map(drop)?)
+    }
+
     /// The search for a date that never comes takes a while, so it runs on another thread.
-    async fn next_tick(&self, times: &Times, after: Millis) -> Result<Result<Millis, String>, Exception> {
-        let times = times.clone();
-        Ok(self.herd.evaluator.with_host(move |_| times.next(after)).await?)
+    async fn next_tick(&self, schedule: &Schedule, after: Millis) -> Result<Result<Millis, String>, Exception> {
+        let (times, zone) = (schedule.times.clone(), schedule.time_zone.clone());
+        Ok(self.herd.evaluator.with_host(move |_| times.next(zone.as_deref(), after)).await?)
     }
 
     async fn schedules(&self, machine_arn: &str) -> Result<Vec<Stored<Schedule>>, Exception> {
@@ -206,20 +290,15 @@ impl Api {
     }
 }
 
-impl Times {
-    /// The first tick after a time, which is a whole second, or why there is none.
-    fn next(&self, after: Millis) -> Result<Millis, String> {
-        let after_seconds = after / 1000;
-        let seconds = match self {
-            Self::EverySeconds(interval) => (after_seconds + 1).next_multiple_of(*interval),
-            Self::Cron(text) => {
-                let cron: Cron = text.parse().map_err(|error| format!("{error}"))?;
-                let start = DateTime::from_timestamp(after_seconds as i64, 0).ok_or("the clock is out of range")?;
-                cron.find_next_occurrence(&start, false).map_err(|_| "no time in the future matches it")?.timestamp()
-                    as u64
-            }
-        };
-        Ok(seconds * 1000)
+/// What the tick at this time starts.
+fn order(machine_arn: &str, name: &str, schedule: &Schedule, at: Millis) -> Order {
+    let execution_name = format!("{name}-{}", time::text(at).replace(".000", "").replace(['-', ':'], ""));
+    Order {
+        target: schedule.target.clone(),
+        origin: Some(xxh3_128(format!("{machine_arn}/{execution_name}").as_bytes())),
+        name: Some(execution_name),
+        input: schedule.input.clone(),
+        ..Order::default()
     }
 }
 
@@ -252,24 +331,4 @@ pub fn remove(machine_arn: &str, schedule: Stored<Schedule>, change: &mut Change
     }
     change.expect(schedule.key.clone(), schedule.revision);
     change.delete(schedule.key);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn next(times: Times, after: &str) -> Result<String, String> {
-        times.next(time::parse(after).expect("it is a time") as Millis).map(time::text)
-    }
-
-    #[test]
-    fn the_next_tick_is_later_and_a_whole_second() {
-        let cron = |text: &str| Times::Cron(text.to_owned());
-        assert_eq!(next(Times::EverySeconds(60), "2026-12-25T18:00:00Z").as_deref(), Ok("2026-12-25T18:01:00.000Z"));
-        assert_eq!(next(cron("* * * * * *"), "2026-12-25T18:00:00.999Z").as_deref(), Ok("2026-12-25T18:00:01.000Z"));
-        assert_eq!(next(cron("30 3 * * MON"), "2026-12-25T18:00:00Z").as_deref(), Ok("2026-12-28T03:30:00.000Z"));
-        for never in ["0 0 30 2 *", "0 0 0 1 1 * 2020", "61 * * * *", "*/0 * * * *", "é", " "] {
-            assert!(next(cron(never), "2026-12-25T18:00:00Z").is_err(), "{never}");
-        }
-    }
 }

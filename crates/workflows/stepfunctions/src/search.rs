@@ -1,5 +1,5 @@
 //! Lists and counts executions: `ListExecutions`, and our own `FindExecutions` and `CountExecutions`, which also take all state machines
-//! at once, a name or a part of one, and times.
+//! at once, a name or a part of one, times, an error and labels.
 
 use quorate_herd::{Concern, Filter};
 use quorate_states_language::execution::Status;
@@ -9,8 +9,10 @@ use crate::arn::Arn;
 use crate::catalog::{StateMachine, key};
 use crate::exception::Exception;
 use crate::executions::item;
+use crate::operation::Operation;
 use crate::page::Page;
 use crate::shape::Request;
+use crate::start::labels_in;
 use crate::wire::answer;
 use crate::{Answer, Api};
 
@@ -20,7 +22,7 @@ const MACHINES_MAX: usize = 2_000;
 const STATUSES: [Status; 5] = [Status::Running, Status::Succeeded, Status::Failed, Status::TimedOut, Status::Aborted];
 
 impl Api {
-    pub(crate) async fn list_executions(&self, request: &Request) -> Answer {
+    pub(crate) async fn list_executions(&self, operation: Operation, request: &Request) -> Answer {
         let (map_run_arn, status_name) = (request.optional("mapRunArn"), request.optional("statusFilter"));
         if let Some(concern) = concern(request) {
             return self.list_concerned(request, concern).await;
@@ -29,7 +31,7 @@ impl Api {
         if status_name == Some("PENDING_REDRIVE") && map_run_arn.is_none() {
             return Err(Exception::validation("The status PENDING_REDRIVE can only be listed with a MapRun ARN"));
         }
-        let filter = filter(request);
+        let filter = filter(request)?;
         let list = json!([group, filter.target, status_name, request.optional("redriveFilter")]);
         let page = Page::new(request, &list.to_string())?;
         if filter.status.is_none() && status_name.is_some() {
@@ -44,7 +46,12 @@ impl Api {
             self.herd.search.executions(&groups, &filter, page.position.as_deref(), page.size).await?;
         let reasons = self.herd.monitor.reasons(Concern::Parked, &summaries).await;
         let described = summaries.iter().zip(reasons.iter().map(|reason| Some((Concern::Parked, reason.as_deref()?))));
-        let items: Value = described.map(|(summary, concern)| item(summary, map_run_arn, concern)).collect();
+        let mut items: Vec<_> = described.map(|(summary, concern)| item(summary, map_run_arn, concern)).collect();
+        if operation == Operation::FindExecutions {
+            let errors =
+                items.iter_mut().zip(&summaries).filter_map(|(item, summary)| Some((item, summary.error.as_ref()?)));
+            errors.for_each(|(item, error)| item["error"] = json!(error));
+        }
         answer(json!({"executions": items, "nextToken": cursor.map(|cursor| page.token(&cursor))}))
     }
 
@@ -52,7 +59,7 @@ impl Api {
         let group = self.group(request).await?;
         let page = Page::new(request, &json!(["count", group]).to_string())?;
         let (mut tally, cursor) =
-            self.herd.counter.count(group.as_deref(), &filter(request), page.position.as_deref()).await?;
+            self.herd.counter.count(group.as_deref(), &filter(request)?, page.position.as_deref()).await?;
         // The children of map runs are listed under their run, so they are counted only there.
         tally.retain(|arn, _| group.is_some() || Arn::unqualified(arn).is_ok());
         let items: Value =
@@ -92,9 +99,9 @@ pub fn concern(request: &Request) -> Option<Concern> {
 }
 
 /// The executions that a request wants.
-pub fn filter(request: &Request) -> Filter {
+pub fn filter(request: &Request) -> Result<Filter, Exception> {
     let target = request.optional("stateMachineArn").and_then(|arn| Arn::qualified(arn).ok());
-    Filter {
+    Ok(Filter {
         status: STATUSES.into_iter().find(|status| Some(status.name()) == request.optional("statusFilter")),
         name: request.owned("name"),
         name_prefix: request.owned("namePrefix"),
@@ -103,5 +110,7 @@ pub fn filter(request: &Request) -> Filter {
         until: request.number("untilMillis"),
         target: target.filter(|arn| arn.qualifier.is_some()).map(|arn| arn.text.to_owned()),
         is_redriven: request.optional("redriveFilter").map(|filter| filter == "REDRIVEN"),
-    }
+        error: request.owned("error"),
+        labels: labels_in(request)?,
+    })
 }

@@ -42,6 +42,8 @@ pub enum Shape {
     Integer(i64, i64),
     Percentage,
     Boolean,
+    /// An object with any members, which its handler checks.
+    Object,
     List(usize, usize, &'static Shape),
     /// A structure, with its name in the model.
     Structure(&'static str, &'static [Member]),
@@ -159,7 +161,7 @@ impl Check {
             (Shape::Percentage, Value::Number(number)) => {
                 number.as_f64().and_then(|number| beyond("value", number, 0.0, 100.0))
             }
-            (Shape::Boolean, Value::Bool(_)) => None,
+            (Shape::Boolean, Value::Bool(_)) | (Shape::Object, Value::Object(_)) => None,
             (Shape::List(min, max, item_shape), Value::Array(items)) => {
                 for (index, item) in items.iter_mut().enumerate() {
                     self.path.push(Step::Item(index + 1));

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use quorate_herd::{Error, Launch, Program, Record, Started};
-use quorate_states_language::execution::{Start, Status};
+use quorate_states_language::execution::{Labels, Signal, Start, Status, with_labels};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -17,8 +17,9 @@ use crate::catalog::{ATTEMPTS_MAX, Alias, StateMachine, Version, encode, key};
 use crate::exception::Exception;
 use crate::programs::Runnable;
 use crate::shape::Request;
+use crate::signals::signal_in;
 use crate::wire::{answer, check_data, date, uuid};
-use crate::{Answer, Api, executions, test_cases};
+use crate::{Answer, Api, Caller, executions, test_cases};
 
 /// AWS bills express executions in steps of this duration, and by at least this much memory.
 const BILLING_STEP_MILLIS: u64 = 100;
@@ -53,27 +54,51 @@ pub struct Order {
     pub input: String,
     pub trace_header: Option<String>,
     pub origin: Option<u128>,
+    pub trace_parent: Option<String>,
+    pub priority: i8,
+    pub labels: Labels,
+    pub signals: Vec<Signal>,
     pub needs_express: bool,
     /// The task that gave this order was stopped, so the execution is stored as aborted.
     pub is_cancelled: bool,
 }
 
 impl Order {
-    pub fn new(request: &mut Request, origin: Option<u128>) -> Self {
-        Self {
+    pub fn new(request: &mut Request, caller: &dyn Caller, origin: Option<u128>) -> Result<Self, Exception> {
+        let mut signals: Vec<_> = request.list("signals").iter().map(signal_in).collect::<Result<_, _>>()?;
+        // A request that is repeated finds its execution, and must not signal it twice.
+        for (at, signal) in signals.iter_mut().enumerate().filter(|(_, signal)| signal.id.is_none()) {
+            signal.id = caller.invocation_id().map(|id| format!("{id}/{at}"));
+        }
+        Ok(Self {
+            signals,
+            labels: labels_in(request)?,
+            priority: request.get("priority").and_then(|number| number.as_i64()).unwrap_or(0) as i8,
+            trace_parent: caller.trace_parent().or(request.optional("traceHeader")).map(str::to_owned),
             target: request.take("stateMachineArn").unwrap_or_default(),
             name: request.take("name"),
             input: request.take("input").unwrap_or_else(|| "{}".to_owned()),
             trace_header: request.take("traceHeader"),
             origin,
             ..Self::default()
-        }
+        })
     }
 }
 
+/// The member `labels` of a request.
+pub fn labels_in(request: &Request) -> Result<Labels, Exception> {
+    let labels = request.get("labels").map(|members| with_labels(Labels::new(), members)).transpose();
+    Ok(labels.map_err(|why| Exception::validation(format!("Invalid labels: {why}")))?.unwrap_or_default())
+}
+
 impl Api {
-    pub(crate) async fn start_execution(&self, mut request: Request, origin: Option<u128>) -> Answer {
-        let described = self.start(Order::new(&mut request, origin)).await?.execution.describe();
+    pub(crate) async fn start_execution(
+        &self,
+        mut request: Request,
+        caller: &dyn Caller,
+        origin: Option<u128>,
+    ) -> Answer {
+        let described = self.start(Order::new(&mut request, caller, origin)?).await?.execution.describe();
         Ok(format!(
             r#"{{"executionArn":{},"startDate":{}}}"#,
             encode(&described.start.arn),
@@ -81,8 +106,13 @@ impl Api {
         ))
     }
 
-    pub(crate) async fn start_sync_execution(&self, mut request: Request, origin: Option<u128>) -> Answer {
-        let mut record = self.start(Order { needs_express: true, ..Order::new(&mut request, origin) }).await?;
+    pub(crate) async fn start_sync_execution(
+        &self,
+        mut request: Request,
+        caller: &dyn Caller,
+        origin: Option<u128>,
+    ) -> Answer {
+        let mut record = self.start(Order { needs_express: true, ..Order::new(&mut request, caller, origin)? }).await?;
         let mut described = record.execution.describe();
         if described.status == Status::Running {
             // The execution runs, so no error from here on may say that nothing happened.
@@ -113,6 +143,9 @@ impl Api {
         if order.needs_express && !machine.is_express {
             return Err(Exception::wrong_machine_type());
         }
+        if machine.is_limited {
+            self.herd.policies.learn_limit_of(&machine_arn).await?;
+        }
         let mocks = match case {
             Some(case) => Some(self.test_case(target.name, case, &runnable.program.definition).await?),
             None => None,
@@ -135,6 +168,9 @@ impl Api {
             start_at: None,
             missing_activities: self.missing_activities(&runnable).await?,
             mocks,
+            priority: order.priority,
+            labels: order.labels,
+            trace_parent: self.herd.cluster.trace_parent(order.trace_parent.as_deref()),
         };
         let counts = self.herd.monitor.counts();
         if (counts.running >= RUNNING_MAX || counts.calling >= CALLING_MAX)
@@ -151,6 +187,7 @@ impl Api {
             group: (!machine.is_express).then_some(machine.id),
             note: (note.origin.is_some() || note.trace_header.is_some()).then(|| encode(&note)),
             is_stopped: order.is_cancelled,
+            signals: order.signals.clone(),
         };
         let record = match self.herd.steps.start(launch).await? {
             Started::New(record) => return Ok(record),
@@ -160,7 +197,20 @@ impl Api {
         let existing = record.execution.describe();
         let is_own = note.origin.is_some() && Note::of(&record).origin == note.origin;
         let is_same_case = existing.start.mocks.as_ref().map(|mocks| mocks.name.as_str()) == case;
-        if is_own || existing.status == Status::Running && existing.start.input == input && is_same_case {
+        if is_own
+            || order.signals.is_empty()
+                && existing.status == Status::Running
+                && existing.start.input == input
+                && is_same_case
+        {
+            return Ok(record);
+        }
+        // With signals, a start stands for "start it unless it runs, and signal it".
+        let has_all = || order.signals.iter().all(|signal| record.execution.has_received(signal));
+        if !order.signals.is_empty() && !order.is_cancelled && (existing.status == Status::Running || has_all()) {
+            for signal in order.signals {
+                self.signal(&existing.start.arn, signal).await?;
+            }
             return Ok(record);
         }
         Err(Exception::client("ExecutionAlreadyExists", format!("Execution Already Exists: '{}'", existing.start.arn)))

@@ -98,12 +98,13 @@ pub fn run(api: &StepFunctions, settings: WorkerSettings) -> LocalBoxFuture<'_, 
 }
 
 async fn perform(
-    command: Command,
+    mut command: Command,
     input: String,
     task: Task,
     report: Reporter,
     _alive: mpsc::Sender<()>,
 ) -> Result<String, Failure> {
+    command.envs(task.trace_parent().map(|parent| ("TRACEPARENT", parent)));
     let mut running = Running::start(command, task.operation_id())?;
     tokio::select! {
         result = running.finish(&input, &report) => result,

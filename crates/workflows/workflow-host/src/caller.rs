@@ -25,6 +25,7 @@ pub(crate) struct Sender<'t> {
     region: String,
     account: String,
     pub invocation_id: Option<String>,
+    pub trace_parent: Option<String>,
 }
 
 impl<'t> Sender<'t> {
@@ -36,7 +37,15 @@ impl<'t> Sender<'t> {
         account: String,
     ) -> Result<Self, Exception> {
         let user = tasks.frontend.auth.author_of(&caller).await.map_err(|error| exception(&error))?;
-        Ok(Self { tasks, call: Call { caller, ..Call::default() }, user, region, account, invocation_id: None })
+        Ok(Self {
+            tasks,
+            call: Call { caller, ..Call::default() },
+            user,
+            region,
+            account,
+            invocation_id: None,
+            trace_parent: None,
+        })
     }
 
     /// Counts a request of so many bytes for the user's rate, and starts nothing for a user who is over the quota. What workers send is
@@ -62,6 +71,7 @@ impl<'t> Sender<'t> {
             region: field(3),
             account: field(4),
             invocation_id,
+            trace_parent: invocation.trace_parent.clone(),
         }
     }
 }
@@ -81,6 +91,14 @@ impl quorate_stepfunctions::Caller for Sender<'_> {
 
     fn invocation_id(&self) -> Option<String> {
         self.invocation_id.clone()
+    }
+
+    fn trace_parent(&self) -> Option<&str> {
+        self.trace_parent.as_deref()
+    }
+
+    fn assumes_roles(&self) -> bool {
+        self.tasks.aws.assumes_machine_roles()
     }
 
     fn check<'a>(&'a self, need: Need<'a>) -> BoxFuture<'a, Result<(), Exception>> {

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use quorate_frontend::Error;
 use quorate_frontend::auth::Caller;
-use quorate_herd::{Error as HerdError, Invocation, LockHolder, Spool, Tasks};
+use quorate_herd::{Audience, Error as HerdError, Invocation, LockHolder, Spool, Tasks};
 use quorate_states_language::execution::{CallFailure, Export, Reading};
 use serde_json::Value;
 
@@ -23,6 +24,9 @@ impl Tasks for NodeTasks {
 
     fn invoke(&self, invocation: Invocation) -> BoxFuture<'_, Result<Value, CallFailure>> {
         Box::pin(async move {
+            if self.aws.is_remote(&invocation) {
+                return self.call_remote(&invocation).await;
+            }
             if let Some(outcome) = self.api.invoke(&invocation, &Sender::author_of(self, &invocation)).await {
                 return outcome;
             }
@@ -35,7 +39,15 @@ impl Tasks for NodeTasks {
         invocation: Invocation,
         arn: Option<String>,
     ) -> BoxFuture<'_, Result<Option<String>, HerdError>> {
-        Box::pin(async move { self.api.cancel_start(&invocation, arn, &Sender::author_of(self, &invocation)).await })
+        Box::pin(async move {
+            if !self.aws.is_remote(&invocation) {
+                return self.api.cancel_start(&invocation, arn, &Sender::author_of(self, &invocation)).await;
+            }
+            if let Some(handle) = integrations::remote::handle_of_lost_start(&self.aws, &invocation) {
+                integrations::stop_job(&self.aws, &handle, invocation.author.as_deref()).await;
+            }
+            Ok(None)
+        })
     }
 
     fn await_job(&self, handle: String, author: Option<String>) -> BoxFuture<'_, Result<Value, CallFailure>> {
@@ -57,6 +69,10 @@ impl Tasks for NodeTasks {
         spool: Spool,
     ) -> BoxFuture<'_, Result<Value, CallFailure>> {
         Box::pin(async move { integrations::export(&self.aws, &invocation, &export, &spool).await })
+    }
+
+    fn deliver(&self, audience: Audience, notices: Vec<Bytes>) -> BoxFuture<'_, Vec<Result<(), String>>> {
+        Box::pin(async move { self.deliver_notices(audience, &notices).await })
     }
 
     fn lock(&self, holder: LockHolder) -> BoxFuture<'_, Result<u64, CallFailure>> {

@@ -7,14 +7,15 @@
 //! | `shards` | lists and adds shards |
 //! | `metrics` | the metrics of the cluster, of each state machine and of each activity |
 //! | `dispatch` | hands the engine's calls to the API or to `tasks` |
+//! | `sources` | what triggers read |
 //! | `caller` | the permissions of a request or a task |
 //! | `review` | the tasks of a definition that cannot run |
-//! | `tasks` | what tasks call: `web` (HTTP and Lambda), `aws` and `integrations` (AWS's services), `keys` (transactions), `locks`, `commit` (two-phase commit), `services` (the seam to the proxy) |
+//! | `tasks` | what tasks call: `web` (HTTP and Lambda), `aws` and `integrations` (AWS's services), `keys` (transactions), `locks`, `commit` (two-phase commit), `services` (the seam to the proxy); and `receivers`, who get status events and spans |
 //!
 //! The layers of rooms, highest first:
 //!
 //! ```text
-//! dispatch metrics shards
+//! dispatch metrics shards sources
 //! caller
 //! review
 //! tasks
@@ -31,6 +32,7 @@ mod metrics;
 mod placement;
 mod review;
 mod shards;
+mod sources;
 mod stores;
 mod tasks;
 
@@ -47,6 +49,7 @@ use quorate_herd::{Counts, Herd, MachineCounts};
 use quorate_jsonata::Sandbox;
 use quorate_metrics::Page;
 use quorate_node::config::{Config, WorkflowsConfig};
+use quorate_spans::Tracer;
 pub use quorate_states_language::execution::CallFailure;
 pub use quorate_states_language::time::parse as parse_timestamp;
 use quorate_stepfunctions::Api;
@@ -89,6 +92,7 @@ struct Shared {
     sandbox: Sandbox,
     services: Arc<dyn ServiceTasks>,
     new_frontend: Box<dyn Fn() -> Frontend + Send + Sync>,
+    tracer: Option<Arc<Tracer>>,
     room: Arc<Semaphore>,
     engine: OnceLock<Result<Engine, String>>,
 }
@@ -123,6 +127,8 @@ pub struct Request {
     pub caller: Caller,
     /// Its `amz-sdk-invocation-id`, which stays the same when an SDK repeats the request.
     pub invocation_id: Option<String>,
+    /// Its `traceparent`.
+    pub trace_parent: Option<String>,
     /// Its JSON.
     pub body: Bytes,
 }
@@ -138,7 +144,17 @@ impl Workflows {
     ) -> Self {
         let (room, new_frontend) = (Arc::new(Semaphore::new(REQUESTS_KIB_MAX)), Box::new(new_frontend));
         let (config, has_role) = (config.workflows.clone(), config.node_roles().roles.has(Roles::WORKFLOW));
-        Self(Arc::new(Shared { config, has_role, sandbox, services, new_frontend, room, engine: OnceLock::new() }))
+        let tracer = Tracer::from_environment("quorate").map(Arc::new);
+        Self(Arc::new(Shared {
+            config,
+            has_role,
+            sandbox,
+            services,
+            new_frontend,
+            tracer,
+            room,
+            engine: OnceLock::new(),
+        }))
     }
 
     /// Checks the settings as a start of the engine would.
@@ -202,6 +218,7 @@ impl Workflows {
             let answer = async move {
                 let mut sender = Sender::identified(&tasks, request.caller, request.region, account).await?;
                 sender.invocation_id = request.invocation_id;
+                sender.trace_parent = request.trace_parent;
                 sender.admit(&request.target, request.body.len())?;
                 if Api::only_reads(&request.target) {
                     let is_used = stores::exists(&tasks.frontend, quorate_herd::FIRST_SHARD).await;
@@ -227,6 +244,7 @@ impl Workflows {
     /// Adds the metrics to the page for Prometheus.
     pub fn put_metrics(&self, page: &mut Page) {
         metrics::put(self.started().map(|engine| &engine.herd), page);
+        metrics::put_triggers(self.started().map_or(0, |engine| engine.tasks.api.failing_triggers()), page);
     }
 
     /// What this node has seen of executions and workers. Asking does not start the engine, and gives `None` until it runs.
@@ -274,11 +292,27 @@ impl Shared {
         let runtime = runtime.map_err(|error| error.to_string())?;
         let (handle, frontend) = (runtime.handle().clone(), (self.new_frontend)());
         let (shard_count, stuck_after) = (self.config.shards, Duration::from_millis(self.config.stuck_after_ms));
-        let cluster = Arc::new(stores::NodeCluster { frontend: frontend.clone(), shard_count, stuck_after });
+        let (tracer, events) = (self.tracer.clone(), self.config.status_events.as_ref());
+        let subscriptions = tasks::receivers::subscriptions(events, tracer.is_some())?;
+        let cluster = Arc::new(stores::NodeCluster {
+            frontend: frontend.clone(),
+            shard_count,
+            stuck_after,
+            subscriptions,
+            tracer,
+        });
         let herd = Herd::new(cluster, Some(self.sandbox.clone()), Duration::from_millis(self.config.retention_ms));
         let mock_file = self.config.mock_file.clone().or_else(|| std::env::var_os(MOCK_FILE_VARIABLE).map(Into::into));
         let api = Api::new(herd.clone()).with_mock_file(mock_file);
-        let tasks = Arc::new(NodeTasks::new(frontend.clone(), &herd, api, Arc::clone(&self.services), &self.config)?);
+        let tasks = Arc::new(NodeTasks::new(
+            frontend.clone(),
+            &herd,
+            api,
+            Arc::clone(&self.services),
+            &self.config,
+            self.tracer.clone(),
+        )?);
+        tasks.api.set_sources(Arc::new(sources::NodeSources(Arc::downgrade(&tasks))));
         herd.set_tasks(tasks.clone());
         let (stop, stopped) = oneshot::channel();
         let engine = Engine { runtime: handle, herd: herd.clone(), tasks: Arc::clone(&tasks), _stop: stop };

@@ -4,6 +4,9 @@ use quorate_herd::{Counts, DURATION_BOUNDS_MS, ENDS, Herd, MachineCounts, Queue}
 use quorate_metrics::{Distribution, Page};
 
 /// `herd` is `None` while nobody has used workflows.
+/// How many limits have metrics.
+const LIMITS_MAX: usize = 200;
+
 pub fn put(herd: Option<&Herd>, page: &mut Page) {
     put_cluster(herd.map(|herd| herd.monitor.counts()).unwrap_or_default(), page);
     for (arn, counts) in herd.map(|herd| herd.monitor.machines()).unwrap_or_default() {
@@ -18,6 +21,36 @@ pub fn put(herd: Option<&Herd>, page: &mut Page) {
         let [region, account, name] = parts(&arn);
         page.labelled(&[("activity", name), ("region", region), ("account", account)], |page| put_queue(&queue, page));
     }
+    for (arn, load) in herd.map(|herd| herd.admission.loads()).unwrap_or_default().into_iter().take(LIMITS_MAX) {
+        let ([region, account, name], kind) =
+            (parts(&arn), if arn.contains(":activity:") { "activity" } else { "machine" });
+        page.labelled(&[("kind", kind), ("name", name), ("region", region), ("account", account)], |page| {
+            page.gauge(
+                "quorate_workflow_limit_waiting",
+                "Executions or tasks that wait for their turn under a limit.",
+                load.waiting,
+            );
+            page.gauge("quorate_workflow_limit_running", "Executions or tasks that run under a limit.", load.running);
+        });
+    }
+    for (audience, counts) in herd.into_iter().flat_map(|herd| herd.outbox.deliveries()) {
+        for (outcome, count) in
+            [("delivered", &counts.delivered), ("failed", &counts.failed), ("dropped", &counts.dropped)]
+        {
+            page.labelled(&[("audience", audience.name()), ("outcome", outcome)], |page| {
+                let help = "Status events and batches of spans that this node has `delivered`, has `failed` to deliver, or has `dropped`.";
+                page.counter("quorate_workflow_notices_total", help, count.load(std::sync::atomic::Ordering::Relaxed));
+            });
+        }
+    }
+}
+
+pub fn put_triggers(failing: u64, page: &mut Page) {
+    page.gauge(
+        "quorate_workflow_triggers_failing",
+        "Triggers that have a problem. Only the node that follows them counts.",
+        failing,
+    );
 }
 
 /// The region, the account and the name in an ARN. The machines that count together have none, and get `*`, which is no name.

@@ -9,14 +9,17 @@ use quorate_control::settings::Setting;
 use quorate_control::swami::Replication;
 use quorate_control::swami::roles::Roles;
 use quorate_frontend::{Error, Frontend, Internal};
-use quorate_herd::{Cluster, Error as HerdError, Store};
+use quorate_herd::{Cluster, Error as HerdError, Store, Subscriptions};
 use quorate_kv::{Event, Revision, Span, Txn, TxnDone};
 use quorate_runtime::clock;
+use quorate_spans::{Context, Tracer};
 
 pub(crate) struct NodeCluster {
     pub frontend: Frontend,
     pub shard_count: Option<u32>,
     pub stuck_after: Duration,
+    pub subscriptions: Subscriptions,
+    pub tracer: Option<Arc<Tracer>>,
 }
 
 struct Shard(Internal);
@@ -57,6 +60,16 @@ impl Cluster for NodeCluster {
 
     fn level(&self) -> u32 {
         self.frontend.mounts.directory().borrow().state.level
+    }
+
+    fn subscriptions(&self) -> &Subscriptions {
+        &self.subscriptions
+    }
+
+    fn trace_parent(&self, of_starter: Option<&str>) -> Option<String> {
+        let context = self.tracer.as_ref()?.sample(of_starter.and_then(|header| Context::parse(header.as_bytes())));
+        // A trace that is not recorded is passed on as it is, and so needs the id of some span.
+        Some(if context.span == 0 && !context.is_sampled { context.child() } else { context }.to_string())
     }
 
     fn now(&self) -> u64 {

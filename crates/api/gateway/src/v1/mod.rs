@@ -156,6 +156,8 @@ const MODULES: &[&[Route]] = &[
     workflows::machines::ROUTES,
     workflows::executions::ROUTES,
     workflows::tasks::ROUTES,
+    workflows::policies::ROUTES,
+    workflows::triggers::ROUTES,
     workflows::shards::ROUTES,
     commits::ROUTES,
     chains::ROUTES,

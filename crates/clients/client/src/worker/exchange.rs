@@ -65,6 +65,7 @@ pub(super) struct Assignment {
     pub task_token: String,
     pub input: String,
     pub operation_id: String,
+    pub trace_parent: Option<String>,
     #[serde(default)]
     pub redelivered: bool,
 }

@@ -67,6 +67,7 @@ pub(super) struct Shift {
 /// A task that the worker has.
 struct Open {
     operation_id: Arc<str>,
+    trace_parent: Option<Arc<str>>,
     stage: Stage,
     /// When to report on it; `None` while a report is under way, and after it was cancelled.
     due: Option<Instant>,
@@ -254,7 +255,8 @@ impl Shift {
         match (&mut open.stage, receipt) {
             (_, Receipt::Unknown) => open.due = Some(now + OUTAGE_PAUSE),
             (Stage::Confirming { activity, input }, Receipt::Accepted) => {
-                open.stage = self.call(&token, *activity, std::mem::take(input), &open.operation_id);
+                open.stage =
+                    self.call(&token, *activity, std::mem::take(input), &open.operation_id, open.trace_parent.clone());
                 open.due = Some(now + self.link.worker.heartbeat);
             }
             (Stage::Confirming { .. }, Receipt::Gone) => return self.tell(&open.operation_id, Outcome::Cancelled),
@@ -274,7 +276,8 @@ impl Shift {
     }
 
     fn on_assignment(&mut self, assignment: Assignment) {
-        let Assignment { activity, task_token, input, operation_id, redelivered } = assignment;
+        let Assignment { activity, task_token, input, operation_id, trace_parent, redelivered } = assignment;
+        let trace_parent = trace_parent.map(Arc::<str>::from);
         let (token, operation_id) = (Arc::<str>::from(task_token), Arc::<str>::from(operation_id));
         let now = Instant::now();
         // After an outage, a task may come to the worker that has it. A report confirms that claim, too.
@@ -286,14 +289,21 @@ impl Shift {
         let (stage, due) = if redelivered || self.link.worker.confirms_first {
             (Stage::Confirming { activity, input }, now)
         } else {
-            (self.call(&token, activity, input, &operation_id), now + CONFIRM_AFTER)
+            (self.call(&token, activity, input, &operation_id, trace_parent.clone()), now + CONFIRM_AFTER)
         };
-        self.open.insert(token, Open { operation_id, stage, due: Some(due) });
+        self.open.insert(token, Open { operation_id, trace_parent, stage, due: Some(due) });
     }
 
-    fn call(&mut self, token: &Arc<str>, activity: usize, input: String, operation_id: &Arc<str>) -> Stage {
+    fn call(
+        &mut self,
+        token: &Arc<str>,
+        activity: usize,
+        input: String,
+        operation_id: &Arc<str>,
+        trace_parent: Option<Arc<str>>,
+    ) -> Stage {
         let (is_cancelled, heard) = watch::channel(false);
-        let task = Task { operation_id: Arc::clone(operation_id), is_cancelled: heard };
+        let task = Task { operation_id: Arc::clone(operation_id), trace_parent, is_cancelled: heard };
         let function = Arc::clone(&self.link.worker.functions[activity]);
         let running = self.functions.spawn(async move { function(input, task).await });
         self.tokens.insert(running.id(), Arc::clone(token));

@@ -14,6 +14,7 @@ const CAUSE_CHARS_MAX: usize = 32_768;
 #[derive(Clone, Debug)]
 pub struct Task {
     pub(super) operation_id: Arc<str>,
+    pub(super) trace_parent: Option<Arc<str>>,
     pub(super) is_cancelled: watch::Receiver<bool>,
 }
 
@@ -22,6 +23,12 @@ impl Task {
     #[must_use]
     pub fn operation_id(&self) -> &str {
         &self.operation_id
+    }
+
+    /// The W3C `traceparent` of this attempt, if its execution is traced. Make it the parent of the function's spans.
+    #[must_use]
+    pub fn trace_parent(&self) -> Option<&str> {
+        self.trace_parent.as_deref()
     }
 
     /// Whether the task has timed out or was stopped. The function is not interrupted, but its result does not count.

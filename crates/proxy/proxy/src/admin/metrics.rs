@@ -67,6 +67,8 @@ fn put_process(proxy: &Proxy, page: &mut Page) {
     page.counter("quorate_proxy_accept_errors_total", help, &counters.accept_errors);
     let help = "Lines that the access log lost.";
     page.counter("quorate_proxy_log_lines_dropped_total", help, &counters.log_lines_dropped);
+    let dropped = crate::spans::SPANS.as_ref().map_or(0, |spans| spans.dropped.load(Relaxed));
+    page.counter("quorate_proxy_spans_dropped_total", "Spans that found the queue for the collector full.", dropped);
     let help = "Responses that passed uncompressed, because the encoders had used up their memory.";
     page.counter("quorate_proxy_compressions_skipped_total", help, &counters.compressions_skipped);
     let help = "Configurations that were put into force.";

@@ -48,7 +48,7 @@ pub(super) async fn answer(
     let table = session.worker.table();
     let entry = table.service_of(&session.client).map(|entry| &**entry);
     let mut head = Outgoing::new(request, session, entry.map(|entry| &entry.service));
-    let mut record = Record::begin(session, &head, body);
+    let mut record = Record::begin(session, &mut head, body);
     let mut trail = Trail::begin(session, &head);
     let mut chain = Chain::of(entry);
     let mut counted = entry;

@@ -19,6 +19,7 @@ use super::edits::{Editor, Edits, are_alike};
 use super::session::Session;
 
 static QUORATE_FENCE: HeaderName = HeaderName::from_static("quorate-fence");
+pub(super) static TRACE_PARENT: HeaderName = HeaderName::from_static("traceparent");
 static FORWARDED: HeaderName = header::FORWARDED;
 pub(super) static X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(super) static X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
@@ -125,6 +126,12 @@ impl<'a> Outgoing<'a> {
     pub fn set_fence(&mut self, token: &str) {
         self.edit().remove(&QUORATE_FENCE, Editor::Guard);
         self.edit().add(&QUORATE_FENCE, token.as_bytes(), Editor::Guard);
+    }
+
+    /// Makes this the parent of the target's span.
+    pub fn set_trace_parent(&mut self, context: &str) {
+        self.edit().remove(&TRACE_PARENT, Editor::Guard);
+        self.edit().add(&TRACE_PARENT, context.as_bytes(), Editor::Guard);
     }
 
     /// What rules have changed, if anything.

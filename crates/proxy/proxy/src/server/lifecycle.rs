@@ -110,6 +110,9 @@ impl Proxy {
         if let Some(log) = &self.0.log {
             log.flush().await;
         }
+        if let Some(spans) = &*crate::spans::SPANS {
+            let _ = timeout(PATIENCE, spans.flush()).await; // the process ends in any case
+        }
     }
 
     async fn stop_accepting(&self, successor: Option<Successor>) {

@@ -114,6 +114,7 @@ impl Proxy {
             })
         });
         let log = log.transpose()?;
+        std::sync::LazyLock::force(&crate::spans::SPANS); // a wrong variable is reported now
         let signals = Signals::new()?;
         let tables = watch::Sender::<Arc<Table>>::default();
         let threads = settings.threads.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));

@@ -1,4 +1,4 @@
-//! The commands that start, show, stop, park and redrive executions.
+//! The commands that start, show, signal, stop, park, redrive and delete executions.
 //!
 //! With `--follow`, events go to standard error and only the output goes to standard output, so a script can use a workflow like
 //! any other command.
@@ -6,13 +6,13 @@
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use quorate_command_line::{Line, Output, aside, facts};
+use quorate_command_line::{Consent, Line, Output, aside, facts};
 use quorate_states_language::execution::SKIP;
 use serde_json::{Value, json};
 
 use super::history::{Reader, is_parked};
 use super::service::{Call, CallError, Service};
-use super::{Type, arn, date, document, map_runs, read_input, short, table, unique_name, word};
+use super::{Type, arn, date, document, label, labels, map_runs, read_input, short, table, unique_name, word};
 
 /// The longest that an express workflow runs.
 const EXPRESS_TIME_MAX: Duration = Duration::from_secs(300);
@@ -26,10 +26,43 @@ pub(super) struct Start {
     has_random_name: bool,
 }
 
-pub(super) fn start_request(machine: &str, input: &str, name: Option<String>) -> anyhow::Result<Start> {
-    let has_random_name = name.is_none();
-    let name = name.unwrap_or_else(unique_name);
-    let request = json!({"stateMachineArn": arn("stateMachine", machine), "input": read_input(input)?, "name": name});
+/// What an execution starts with.
+#[derive(clap::Args, Debug)]
+pub struct NewExecution {
+    /// The state machine, which may have `:VERSION` or `:ALIAS` after it, and `#CASE` for a test case of the mock file.
+    machine: String,
+    /// JSON; `-` is standard input.
+    #[arg(default_value = "{}", allow_negative_numbers = true)]
+    input: String,
+    /// The name of the execution. By default a random one.
+    #[arg(long)]
+    name: Option<String>,
+    /// A label by which it can be found. Repeat it for several.
+    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = label)]
+    labels: Vec<(String, String)>,
+    /// From -100 to 100. Higher numbers go first under a limit and in the queues of activities. Default: 0.
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    priority: Option<i32>,
+    /// A signal that it has from the beginning. If an execution with that --name runs, it gets the signal instead.
+    #[arg(long = "signal", value_name = "NAME[=JSON]")]
+    signals: Vec<String>,
+}
+
+pub(super) fn start_request(new: NewExecution) -> anyhow::Result<Start> {
+    let has_random_name = new.name.is_none();
+    let mut signals = Vec::new();
+    for signal in &new.signals {
+        let (name, payload) = signal.split_once('=').unwrap_or((signal, "{}"));
+        signals.push(json!({"name": name, "payload": read_input(payload)?, "id": unique_name()}));
+    }
+    let request = json!({
+        "stateMachineArn": arn("stateMachine", &new.machine),
+        "input": read_input(&new.input)?,
+        "name": new.name.unwrap_or_else(unique_name),
+        "labels": labels(&new.labels),
+        "priority": new.priority,
+        "signals": Some(signals).filter(|signals| !signals.is_empty()),
+    });
     Ok(Start { request, has_random_name })
 }
 
@@ -89,20 +122,51 @@ pub(super) async fn run(service: &Service, start: Start) -> anyhow::Result<()> {
     watch(service, Reader::new(service, &word(&answer["executionArn"]))).await
 }
 
-pub(super) async fn redrive(service: &Service, arn: &str) -> anyhow::Result<()> {
-    service.print(&send_redrive(service, arn).await?, [format!("redriven {}", short(&arn.into()))])
+pub(super) async fn signal(
+    service: &Service,
+    arn: &str,
+    name: &str,
+    payload: &str,
+    id: Option<String>,
+) -> anyhow::Result<()> {
+    // Without an id of the user's, only an earlier attempt of this command can have sent the signal.
+    let has_own_id = id.is_some();
+    let request = json!({"executionArn": arn, "name": name, "payload": read_input(payload)?, "id": id.unwrap_or_else(unique_name)});
+    let answer = service.call("Quorate.SignalExecution", request).await?;
+    let execution = short(&arn.into());
+    let line = match has_own_id && answer["repeated"] == true {
+        true => format!("{execution} has had a signal with this id before"),
+        false => format!("sent {name} to {execution}"),
+    };
+    service.print(&answer, [line])
+}
+
+pub(super) async fn delete(service: &Service, arn: &str, consent: Consent) -> anyhow::Result<()> {
+    let name = short(&service.describe_execution(arn).await?["executionArn"]);
+    consent.ask(&format!("Delete {name} with its history?"))?;
+    let answer = match service.call("Quorate.DeleteExecution", json!({"executionArn": arn})).await {
+        Err(error) if error.is("ExecutionDoesNotExist") => json!({}), // an earlier attempt has deleted it
+        answer => answer?,
+    };
+    service.print(&answer, [format!("deleted {name}")])
+}
+
+pub(super) async fn redrive(service: &Service, arn: &str, version: Option<String>) -> anyhow::Result<()> {
+    service.print(&send_redrive(service, arn, version).await?, [format!("redriven {}", short(&arn.into()))])
 }
 
 /// `redrive --follow`.
-pub(super) async fn rerun(service: &Service, arn: &str) -> anyhow::Result<()> {
+pub(super) async fn rerun(service: &Service, arn: &str, version: Option<String>) -> anyhow::Result<()> {
     let mut reader = Reader::new(service, arn);
     reader.skip_past().await?;
-    send_redrive(service, arn).await?;
+    send_redrive(service, arn, version).await?;
     watch(service, reader).await
 }
 
-async fn send_redrive(service: &Service, arn: &str) -> anyhow::Result<Value> {
-    Ok(service.call("RedriveExecution", json!({"executionArn": arn, "clientToken": unique_name()})).await?)
+async fn send_redrive(service: &Service, arn: &str, version: Option<String>) -> anyhow::Result<Value> {
+    Ok(service
+        .call("RedriveExecution", json!({"executionArn": arn, "clientToken": unique_name(), "version": version}))
+        .await?)
 }
 
 async fn watch(service: &Service, mut reader: Reader<'_>) -> anyhow::Result<()> {
@@ -140,11 +204,22 @@ pub(super) async fn show(service: &Service, arn: &str) -> anyhow::Result<()> {
     let failing = &compensation["failing"];
     let attempts = |error: &str| format!("{error} (attempts in a row: {})", failing["attempts"]);
     let states: Vec<_> = execution["activeStates"].as_array().into_iter().flatten().map(word).collect();
+    let joined = |items: &Value, text: fn(&Value) -> Option<String>| {
+        Vec::from_iter(items.as_array().into_iter().flatten().filter_map(text)).join(", ")
+    };
+    let labels =
+        execution["labels"].as_object().into_iter().flatten().map(|(name, value)| format!("{name}={}", word(value)));
     let known = [
         ("execution", short(&execution["executionArn"])),
         ("status", word(&execution["status"])),
         ("mocked by", word(&execution["testCase"])),
         ("at", states.join(", ")),
+        ("held back", if execution["waitsForLimit"] == true { "by a limit".to_owned() } else { String::new() }),
+        ("awaits signal", joined(&execution["waits"], |wait| wait.get("signal").map(word))),
+        ("unread signals", joined(&execution["unreadSignals"], |name| Some(word(name)))),
+        ("labels", Vec::from_iter(labels).join(", ")),
+        ("priority", word(&execution["priority"])),
+        ("trace", word(&execution["traceId"])),
         ("compensation", compensation["status"].as_str().map(progress).unwrap_or_default()),
         ("failing", failing["error"].as_str().map(attempts).unwrap_or_default()),
         ("waits for", children(compensation)),

@@ -16,7 +16,7 @@ use super::service::{Service, account, note};
 use super::source::{Source, Substitutions};
 use super::{Type, arn, arn_prefix, date, document, history, is_execution, short, table, warnings, word};
 
-/// The API demands a role. Tasks run with the rights of the user who wrote the definition, so it means nothing.
+/// The API demands a role. It counts only with `assume_machine_role`.
 pub(super) fn role_arn() -> String {
     format!("arn:aws:iam::{}:role/quorate", account())
 }
@@ -32,13 +32,19 @@ pub(super) async fn validate(service: &Service, source: &Source, kind: Type) -> 
     if errors.is_empty() { Ok(()) } else { Err(invalid(&source.name, &errors)) }
 }
 
-pub(super) async fn create(service: &Service, name: &str, source: &Source, kind: Type) -> anyhow::Result<()> {
-    put(service, name, source, kind, Same::IsLeft).await
+pub(super) async fn create(
+    service: &Service,
+    name: &str,
+    source: &Source,
+    kind: Type,
+    role: Option<String>,
+) -> anyhow::Result<()> {
+    put(service, name, source, kind, role, Same::IsLeft).await
 }
 
-pub(super) async fn update(service: &Service, name: &str, source: &Source) -> anyhow::Result<()> {
+pub(super) async fn update(service: &Service, name: &str, source: &Source, role: Option<String>) -> anyhow::Result<()> {
     let old = service.describe_machine(&arn("stateMachine", name)).await?;
-    put(service, name, source, Type::of(old["type"] == "EXPRESS"), Same::IsWritten).await
+    put(service, name, source, Type::of(old["type"] == "EXPRESS"), role, Same::IsWritten).await
 }
 
 /// What becomes of a definition that the machine has already. Writing it makes the user its author.
@@ -48,7 +54,14 @@ enum Same {
     IsWritten,
 }
 
-async fn put(service: &Service, name: &str, source: &Source, kind: Type, same: Same) -> anyhow::Result<()> {
+async fn put(
+    service: &Service,
+    name: &str,
+    source: &Source,
+    kind: Type,
+    role: Option<String>,
+    same: Same,
+) -> anyhow::Result<()> {
     let text = source.text.as_str();
     let definition = accepted(text, kind).map_err(|flaws| invalid(&source.name, &flaws))?;
     service.learn_account().await?;
@@ -80,12 +93,19 @@ async fn put(service: &Service, name: &str, source: &Source, kind: Type, same: S
     }
     let change = match old {
         None => {
-            let request = json!({"name": name, "definition": text, "roleArn": role_arn(), "type": kind.name()});
+            let request = json!({"name": name, "definition": text, "roleArn": role.unwrap_or_else(role_arn), "type": kind.name()});
             service.call("CreateStateMachine", request).await.map(|_| "created")?
         }
-        Some(old) if same == Same::IsLeft && old["definition"] == text && old["status"] == "ACTIVE" => "unchanged",
+        Some(old)
+            if same == Same::IsLeft
+                && old["definition"] == text
+                && old["status"] == "ACTIVE"
+                && role.as_ref().is_none_or(|role| old["roleArn"] == *role) =>
+        {
+            "unchanged"
+        }
         Some(_) => {
-            let request = json!({"stateMachineArn": machine_arn, "definition": text});
+            let request = json!({"stateMachineArn": machine_arn, "definition": text, "roleArn": role});
             service.call("UpdateStateMachine", request).await.map(|_| "updated")?
         }
     };

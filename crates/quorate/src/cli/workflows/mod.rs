@@ -9,6 +9,7 @@ mod executions;
 mod history;
 mod machines;
 mod map_runs;
+mod policies;
 mod routes;
 mod schedules;
 mod search;
@@ -18,6 +19,7 @@ mod source;
 mod task_tokens;
 mod test;
 mod test_state;
+mod triggers;
 mod versions;
 mod warnings;
 pub mod worker;
@@ -55,6 +57,9 @@ pub enum WorkflowCommand {
         /// Make it an express workflow: at most five minutes, and no history.
         #[arg(long)]
         express: bool,
+        /// The role whose rights its calls to AWS have, if the nodes have `assume_machine_role`.
+        #[arg(long, value_name = "ARN")]
+        role: Option<String>,
     },
     /// Give a state machine a new definition, and become its author.
     #[command(after_help = "Example:
@@ -64,6 +69,9 @@ pub enum WorkflowCommand {
         name: String,
         #[command(flatten)]
         file: DefinitionFile,
+        /// The role whose rights its calls to AWS have, if the nodes have `assume_machine_role`.
+        #[arg(long, value_name = "ARN")]
+        role: Option<String>,
     },
     /// Check a definition. Needs no cluster; with --endpoints, also warns of tasks that its settings do not allow.
     #[command(after_help = "Example:
@@ -85,16 +93,11 @@ pub enum WorkflowCommand {
     #[command(after_help = r#"Examples:
   quorate workflow start order '{"sku": 7}'
   quorate workflow start order - --name order-17 < input.json     a name can be used only once
+  quorate workflow start order --label customer=42 --priority 10
   total=$(quorate workflow start order --follow | jq .total)"#)]
     Start {
-        /// The state machine, which may have `:VERSION` or `:ALIAS` after it, and `#CASE` for a test case of the mock file.
-        machine: String,
-        /// JSON; `-` is standard input.
-        #[arg(default_value = "{}", allow_negative_numbers = true)]
-        input: String,
-        /// The name of the execution. By default a random one.
-        #[arg(long)]
-        name: Option<String>,
+        #[command(flatten)]
+        execution: executions::NewExecution,
         /// Print events to standard error until it ends, and then its output. Fail unless it succeeds.
         #[arg(long, short)]
         follow: bool,
@@ -119,14 +122,37 @@ pub enum WorkflowCommand {
         follow: bool,
     },
     /// Continue an execution from the step that failed, or resume its parked compensation.
-    #[command(after_help = "Example:
-  quorate workflow redrive order:first --follow")]
+    #[command(after_help = "Examples:
+  quorate workflow redrive order:first --follow
+  quorate workflow redrive order:first --latest     after `quorate workflow update` has mended the definition")]
     Redrive {
         /// `MACHINE:NAME`, or an ARN.
         execution: String,
+        /// Go on under this version or alias of the state machine.
+        #[arg(long, value_name = "VERSION")]
+        under: Option<String>,
+        /// Go on under the present definition of the state machine.
+        #[arg(long, conflicts_with = "under")]
+        latest: bool,
         /// Print events to standard error until it ends, and then its output. Fail unless it succeeds.
         #[arg(long, short)]
         follow: bool,
+    },
+    /// Send a signal to an execution. It is kept until a task waits for it.
+    #[command(after_help = r#"Examples:
+  quorate workflow signal order:first approved '{"limit": 500}'
+  quorate workflow signal order:first approved --id ticket-7     the same id counts once"#)]
+    Signal {
+        /// `MACHINE:NAME`, or an ARN.
+        execution: String,
+        /// The name of the signal.
+        name: String,
+        /// JSON; `-` is standard input.
+        #[arg(default_value = "{}", allow_negative_numbers = true)]
+        payload: String,
+        /// Makes the signal safe to send again. By default a random one.
+        #[arg(long)]
+        id: Option<String>,
     },
     /// Stop an execution. Its children are stopped, and its completed steps are compensated, if they say how.
     #[command(after_help = "Example:
@@ -158,6 +184,7 @@ pub enum WorkflowCommand {
   quorate workflow list order --status failed
   quorate workflow list --since 1h --name 4711     of all machines
   quorate workflow list order --name-prefix 2026-12
+  quorate workflow list order --error CardDeclined --label customer=42
   quorate workflow list MAP_RUN_ARN --status failed
   quorate workflow list --status parked")]
     List {
@@ -192,12 +219,13 @@ pub enum WorkflowCommand {
         #[arg(long, value_name = "N")]
         shards: Option<u32>,
     },
-    /// Delete a state machine with its versions, aliases and schedules.
+    /// Delete a state machine with its versions, aliases, schedules and triggers; or one execution that has ended.
     #[command(after_help = "Examples:
   quorate workflow delete order          asks first, on a terminal
-  quorate workflow delete order --yes")]
+  quorate workflow delete order --yes
+  quorate workflow delete order:first")]
     Delete {
-        /// The state machine.
+        /// The state machine, or `MACHINE:NAME` for an execution.
         machine: String,
         #[command(flatten)]
         consent: Consent,
@@ -232,6 +260,15 @@ pub enum WorkflowCommand {
     /// Start executions at regular times.
     #[command(subcommand, after_help = schedules::EXAMPLES)]
     Schedule(schedules::ScheduleCommand),
+    /// Start an execution for each change of a key, or for each message of a queue.
+    #[command(subcommand, after_help = triggers::EXAMPLES)]
+    Trigger(triggers::TriggerCommand),
+    /// Limit how many executions of a state machine, or tasks of an activity, run at once or begin in a period.
+    #[command(after_help = policies::LIMIT_EXAMPLES)]
+    Limit(policies::Limit),
+    /// Say how long the executions of a state machine are kept.
+    #[command(after_help = policies::RETENTION_EXAMPLES)]
+    Retention(policies::Retention),
     /// Show the unfinished operations that have a resource in their `Affects`.
     #[command(after_help = "Example:
   quorate workflow operations account/42")]
@@ -251,17 +288,17 @@ pub async fn workflow(remote: &Remote, command: WorkflowCommand) -> anyhow::Resu
         service.learn_account().await?;
     }
     match command {
-        WorkflowCommand::Create { name, file, express } => {
-            machines::create(service, &name, &file.read()?, Type::of(express)).await
+        WorkflowCommand::Create { name, file, express, role } => {
+            machines::create(service, &name, &file.read()?, Type::of(express), role).await
         }
-        WorkflowCommand::Update { name, file } => machines::update(service, &name, &file.read()?).await,
+        WorkflowCommand::Update { name, file, role } => machines::update(service, &name, &file.read()?, role).await,
         WorkflowCommand::Validate { file, express } => {
             machines::validate(service, &file.read()?, Type::of(express)).await
         }
         WorkflowCommand::Test(test) => test::run(service, &test),
         WorkflowCommand::TestState(test) => test_state::run(service, *test).await,
-        WorkflowCommand::Start { machine, input, name, follow } => {
-            let request = executions::start_request(&machine, &input, name)?;
+        WorkflowCommand::Start { execution, follow } => {
+            let request = executions::start_request(execution)?;
             if follow { executions::run(service, request).await } else { executions::start(service, request).await }
         }
         WorkflowCommand::Show { name } if is_execution(&name) => {
@@ -274,11 +311,16 @@ pub async fn workflow(remote: &Remote, command: WorkflowCommand) -> anyhow::Resu
         WorkflowCommand::History { execution, follow: true } => {
             history::follow(service, &execution_arn(&execution)?).await
         }
-        WorkflowCommand::Redrive { execution, follow: false } => {
-            executions::redrive(service, &execution_arn(&execution)?).await
+        WorkflowCommand::Redrive { execution, under, latest, follow } => {
+            let (arn, version) = (execution_arn(&execution)?, under.or(latest.then(|| "$LATEST".to_owned())));
+            if follow {
+                executions::rerun(service, &arn, version).await
+            } else {
+                executions::redrive(service, &arn, version).await
+            }
         }
-        WorkflowCommand::Redrive { execution, follow: true } => {
-            executions::rerun(service, &execution_arn(&execution)?).await
+        WorkflowCommand::Signal { execution, name, payload, id } => {
+            executions::signal(service, &execution_arn(&execution)?, &name, &payload, id).await
         }
         WorkflowCommand::Stop { execution, error, cause } => {
             executions::stop(service, &execution_arn(&execution)?, error, cause).await
@@ -294,6 +336,9 @@ pub async fn workflow(remote: &Remote, command: WorkflowCommand) -> anyhow::Resu
         WorkflowCommand::Queues => search::queues(service).await,
         WorkflowCommand::Shards => shards::list(remote).await,
         WorkflowCommand::Reshard { shards } => shards::reshard(remote, shards).await,
+        WorkflowCommand::Delete { machine: name, consent } if is_execution(&name) => {
+            executions::delete(service, &execution_arn(&name)?, consent).await
+        }
         WorkflowCommand::Delete { machine, consent } => machines::delete(service, &machine, consent).await,
         WorkflowCommand::Graph { source, substitutions } => machines::graph(service, &source, &substitutions).await,
         WorkflowCommand::MapRun { name } => map_runs::show(service, &name).await,
@@ -301,6 +346,9 @@ pub async fn workflow(remote: &Remote, command: WorkflowCommand) -> anyhow::Resu
         WorkflowCommand::Version(command) => versions::version(service, command).await,
         WorkflowCommand::Alias(command) => versions::alias(service, command).await,
         WorkflowCommand::Schedule(command) => schedules::run(service, command).await,
+        WorkflowCommand::Trigger(command) => triggers::run(service, command).await,
+        WorkflowCommand::Limit(limit) => policies::limit(service, limit).await,
+        WorkflowCommand::Retention(retention) => policies::retention(service, retention).await,
         WorkflowCommand::Operations { resource } => executions::operations(service, &resource).await,
     }
 }
@@ -367,6 +415,15 @@ fn word(value: &Value) -> String {
         other => other.to_string(),
     };
     text.replace(['\n', '\r', '\t'], " ")
+}
+
+fn label(argument: &str) -> Result<(String, String), &'static str> {
+    argument.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())).ok_or("write NAME=VALUE")
+}
+
+/// The member `labels` of a call.
+fn labels(pairs: &[(String, String)]) -> Option<Value> {
+    (!pairs.is_empty()).then(|| pairs.iter().cloned().collect())
 }
 
 /// The API counts seconds since 1970.

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 pub(super) const DESCRIBE_CALLER: &str = "Quorate.DescribeCaller";
 
 /// The members of a call that become parameters of its path.
-const PARAMETERS: [(&str, &str); 14] = [
+const PARAMETERS: [(&str, &str); 15] = [
     ("stateMachineArn", "machine"),
     ("mapRunArn", "map_run"),
     ("statusFilter", "status"),
@@ -18,6 +18,7 @@ const PARAMETERS: [(&str, &str); 14] = [
     ("nameExact", "name_exact"),
     ("since", "since"),
     ("until", "until"),
+    ("error", "error"),
     ("maxResults", "limit"),
     ("nextToken", "after"),
     ("reverseOrder", "reverse"),
@@ -28,6 +29,8 @@ const PARAMETERS: [(&str, &str); 14] = [
 
 /// `None` for a call that only the Step Functions API has.
 pub(super) fn route(operation: &str, mut members: Map<String, Value>) -> Option<Route> {
+    let is_of_activity =
+        members.get("resourceArn").and_then(Value::as_str).is_some_and(|arn| arn.contains(":activity:"));
     let (method, pattern) = match operation {
         DESCRIBE_CALLER => (Method::GET, "whoami"),
         "ListStateMachines" => (Method::GET, "workflows?region=us-east-1"),
@@ -39,6 +42,15 @@ pub(super) fn route(operation: &str, mut members: Map<String, Value>) -> Option<
         "Quorate.ListSchedules" => (Method::GET, "workflows/{stateMachineArn}/schedules"),
         "Quorate.PutSchedule" => (Method::PUT, "workflows/{stateMachineArn}/schedules/{name}"),
         "Quorate.DeleteSchedule" => (Method::DELETE, "workflows/{stateMachineArn}/schedules/{name}"),
+        "Quorate.PauseSchedule" => (Method::PATCH, "workflows/{stateMachineArn}/schedules/{name}"),
+        "Quorate.ListTriggers" => (Method::GET, "workflows/{stateMachineArn}/triggers"),
+        "Quorate.PutTrigger" => (Method::PUT, "workflows/{stateMachineArn}/triggers/{name}"),
+        "Quorate.DeleteTrigger" => (Method::DELETE, "workflows/{stateMachineArn}/triggers/{name}"),
+        "Quorate.PutRetention" => (Method::PUT, "workflows/{stateMachineArn}/retention"),
+        "Quorate.PutLimit" if is_of_activity => (Method::PUT, "activities/{resourceArn}/limit"),
+        "Quorate.PutLimit" => (Method::PUT, "workflows/{resourceArn}/limit"),
+        "Quorate.DescribePolicy" if is_of_activity => (Method::GET, "activities/{resourceArn}/policy"),
+        "Quorate.DescribePolicy" => (Method::GET, "workflows/{resourceArn}/policy"),
         "ListStateMachineVersions" => (Method::GET, "workflows/{stateMachineArn}/versions"),
         "PublishStateMachineVersion" => (Method::POST, "workflows/{stateMachineArn}/versions"),
         "ListStateMachineAliases" => (Method::GET, "workflows/{stateMachineArn}/aliases"),
@@ -58,6 +70,8 @@ pub(super) fn route(operation: &str, mut members: Map<String, Value>) -> Option<
         "Quorate.DescribeGraph" => (Method::GET, "executions/{executionArn}/graph"),
         "StopExecution" => (Method::POST, "executions/{executionArn}/stop"),
         "RedriveExecution" => (Method::POST, "executions/{executionArn}/redrive"),
+        "Quorate.SignalExecution" => (Method::POST, "executions/{executionArn}/signals"),
+        "Quorate.DeleteExecution" => (Method::DELETE, "executions/{executionArn}"),
         "Quorate.ParkExecution" => (Method::POST, "executions/{executionArn}/park"),
         "ListMapRuns" => (Method::GET, "executions/{executionArn}/map-runs"),
         "DescribeMapRun" => (Method::GET, "map-runs/{mapRunArn}"),
@@ -77,8 +91,14 @@ pub(super) fn route(operation: &str, mut members: Map<String, Value>) -> Option<
         path = format!("{path}/{}", member.and_then(&mut take).as_deref().unwrap_or(part));
     }
     if method == Method::GET {
-        for (member, parameter) in PARAMETERS {
-            let Some(value) = take(member) else { continue };
+        let mut parameters =
+            Vec::from_iter(PARAMETERS.into_iter().filter_map(|(member, parameter)| Some((parameter, take(member)?))));
+        if let Some(Value::Object(labels)) = members.shift_remove("labels") {
+            parameters.extend(
+                labels.into_iter().map(|(name, value)| ("label", encoded(&format!("{name}={}", plain(value))))),
+            );
+        }
+        for (parameter, value) in parameters {
             path = format!("{path}{}{parameter}={value}", if path.contains('?') { '&' } else { '?' });
         }
     }

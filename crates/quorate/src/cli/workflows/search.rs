@@ -9,7 +9,7 @@ use super::executions::advice;
 use super::history::is_parked;
 use super::map_runs::is_map_run;
 use super::service::{Service, note};
-use super::{arn, date, short, table, word};
+use super::{arn, date, label, labels, short, table, word};
 
 const STATUSES: [&str; 5] = ["RUNNING", "SUCCEEDED", "FAILED", "TIMED_OUT", "ABORTED"];
 
@@ -33,6 +33,12 @@ pub struct Search {
     /// Only executions that started until then.
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
+    /// Only executions that ended with the error of this name.
+    #[arg(long, value_name = "NAME")]
+    error: Option<String>,
+    /// Only executions with this label. Repeat it for several.
+    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = label)]
+    labels: Vec<(String, String)>,
 }
 
 impl Search {
@@ -42,7 +48,10 @@ impl Search {
     }
 
     fn is_narrowed(&self) -> bool {
-        [&self.name, &self.name_prefix, &self.name_exact, &self.since, &self.until].into_iter().any(Option::is_some)
+        [&self.name, &self.name_prefix, &self.name_exact, &self.since, &self.until, &self.error]
+            .into_iter()
+            .any(Option::is_some)
+            || !self.labels.is_empty()
     }
 
     fn request(&self) -> Value {
@@ -55,6 +64,8 @@ impl Search {
             "nameExact": self.name_exact,
             "since": self.since,
             "until": self.until,
+            "error": self.error,
+            "labels": labels(&self.labels),
         })
     }
 }

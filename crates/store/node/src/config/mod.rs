@@ -54,7 +54,7 @@ pub use peer_tls::{PeerTlsConfig, SECRET_VARIABLE};
 pub use quorate_etcd_messages::VERSION as ETCD_VERSION;
 pub use roles::NodeRole;
 pub use secret::Secret;
-pub use workflows::{AwsConfig, ConnectionConfig, WorkflowsConfig};
+pub use workflows::{AwsConfig, ConnectionConfig, StatusEventsConfig, WorkflowsConfig};
 
 use crate::folder;
 

@@ -48,6 +48,25 @@ pub struct WorkflowsConfig {
     /// [credentials that HTTP tasks may name](../workflows/functions-and-http.md#connections). Default: none.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub connections: BTreeMap<String, ConnectionConfig>,
+    /// [who hears when an execution starts and ends](../workflows/events.md#status-events). Default: nobody.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status_events: Option<StatusEventsConfig>,
+}
+
+/// The table `[workflows.status_events]`.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct StatusEventsConfig {
+    /// The name or the ARN of a bus of EventBridge, such as `default`.
+    pub bus: Option<String>,
+    /// The URL to which each event is posted.
+    pub webhook: Option<String>,
+    /// The name of the connection whose headers and credentials the webhook gets.
+    pub connection: Option<String>,
+    /// The `source` of the events. Default: `quorate.states`.
+    pub source: Option<String>,
+    /// The statuses that have events. Default: all.
+    pub statuses: Option<Vec<String>>,
 }
 
 /// The table `[workflows.aws]`.
@@ -56,8 +75,10 @@ pub struct WorkflowsConfig {
 pub struct AwsConfig {
     /// The URL of all services, or `aws` for the public endpoint of each. Without it, only those in `services` are called.
     pub endpoint: Option<String>,
-    /// The region.
+    /// The region of all calls. Default: that of each state machine.
     pub region: Option<String>,
+    /// Who gives the node its key: `instance`, `container` or `web_identity`.
+    pub credentials: Option<String>,
     /// The name of the key.
     pub access_key_id: Option<String>,
     /// The key.
@@ -70,6 +91,12 @@ pub struct AwsConfig {
     pub profile: Option<String>,
     /// While authentication is on: the roles, besides `root`, whose definitions may use these credentials.
     pub roles: Option<Vec<String>>,
+    /// Whether each call assumes the `roleArn` of its state machine. Default: false.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub assume_machine_role: bool,
+    /// The names of the state machines that stay on AWS, in which a final `*` stands for any rest.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub remote_machines: Vec<String>,
     /// What differs for single services. These tables have no `services` of their own.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub services: BTreeMap<String, AwsConfig>,
@@ -114,6 +141,7 @@ impl Default for WorkflowsConfig {
             mock_file: None,
             aws: None,
             connections: BTreeMap::new(),
+            status_events: None,
         }
     }
 }

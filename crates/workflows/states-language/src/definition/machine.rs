@@ -54,7 +54,14 @@ impl Definition {
 
     /// A field that it has, and that came with [`Version::FOURTH`](crate::execution::Version::FOURTH).
     pub fn field_of_fourth_version(&self) -> Option<&'static str> {
+        if !self.spaced_braces.is_empty() {
+            return Some("A string with spaces around {% %}");
+        }
+        if self.mentions.iter().any(|(resource, _)| resource.is_signal_wait() || resource.sends_signal()) {
+            return Some("A task on signals");
+        }
         self.states.values().find_map(|state| match &state.kind {
+            _ if state.labels.is_some() => Some("Labels"),
             Kind::Task(task) if task.is_at_most_once => Some("AtMostOnce"),
             Kind::Task(task) => task.compensate.as_ref()?.heartbeat_seconds.map(|_| "HeartbeatSeconds in Compensate"),
             _ => None,
@@ -109,6 +116,7 @@ impl Parser<'_> {
                     saga,
                     references: self.references,
                     mentions,
+                    spaced_braces: self.spaced_braces,
                 })
             }
             _ => Err(self.diagnostics),

@@ -45,6 +45,8 @@ pub struct Definition {
     pub references: BTreeMap<String, Vec<String>>,
     /// Each function and service that it calls, with the first place that names it, such as `/States/Save/Resource`.
     pub mentions: Vec<(Resource, String)>,
+    /// The places of the strings that are constants only because of the spaces around their `{% %}`.
+    pub spaced_braces: Vec<String>,
 }
 
 /// The language of a state's expressions.
@@ -88,6 +90,8 @@ pub struct State {
     pub catchers: Vec<Catcher>,
     /// `Lock`: the name of a lock that is held while a `Task`, `Parallel` or `Map` state runs.
     pub lock: Option<Template>,
+    /// `Labels`, which evaluates to an object before the state is carried out.
+    pub labels: Option<Template>,
 }
 
 /// The type of a state, with the fields that only this type has. A pair of fields such as `Seconds` and `SecondsPath` is one
@@ -181,6 +185,22 @@ pub enum Resource {
         /// When the task ends.
         pattern: Pattern,
     },
+}
+
+impl Resource {
+    /// Whether it is `quorate:waitForSignal`, which calls nothing.
+    pub fn is_signal_wait(&self) -> bool {
+        self.is_own("waitForSignal")
+    }
+
+    /// Whether it is `quorate:sendSignal`.
+    pub fn sends_signal(&self) -> bool {
+        self.is_own("sendSignal")
+    }
+
+    fn is_own(&self, name: &str) -> bool {
+        matches!(self, Self::Service { service, operation, .. } if service == "quorate" && operation == name)
+    }
 }
 
 /// When a call of a service ends its task. The names are a stored format.

@@ -75,6 +75,7 @@ pub(super) struct Parser<'a> {
     pub labels: BTreeSet<String>,
     pub references: BTreeMap<String, Vec<String>>,
     pub mentions: BTreeMap<Resource, String>,
+    pub spaced_braces: Vec<String>,
     pub expression_count: usize,
     /// How many `Parallel` and `Map` states lie around the current state.
     pub depth: usize,
@@ -109,6 +110,7 @@ impl<'a> Parser<'a> {
             labels: BTreeSet::new(),
             references: BTreeMap::new(),
             mentions: BTreeMap::new(),
+            spaced_braces: Vec::new(),
             expression_count: 0,
             depth: 0,
             is_distributed: false,

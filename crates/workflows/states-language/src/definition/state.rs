@@ -42,6 +42,7 @@ impl Parser<'_> {
             retriers: Vec::new(),
             catchers: Vec::new(),
             lock: None,
+            labels: object.take("Labels").and_then(|field| self.object_template(field)),
         };
         if kind != "Fail" {
             state.input_path = self.data_path(object, "InputPath");

@@ -63,7 +63,11 @@ impl Parser<'_> {
             return None;
         }
         let Some(expression) = Jsonata::within(text) else {
-            if text.trim_start().starts_with("{%") || text.trim_end().ends_with("%}") {
+            // A block of YAML ends with a line break, and was surely meant as an expression.
+            let is_yaml_block = text.starts_with("{%") && text.ends_with("%}\n");
+            if !is_yaml_block && Jsonata::within(text.trim()).is_some() {
+                self.spaced_braces.push(at.absolute.clone());
+            } else if is_yaml_block || text.starts_with("{%") || text.ends_with("%}") {
                 let rule = "A JSONata expression must start with '{%' and end with '%}', without spaces around them";
                 let advice = ". This one ends with a line break: in YAML, begin its block with |- or >-";
                 self.refuse(at, &format!("{rule}{}", if text.ends_with('\n') { advice } else { "" }));

@@ -20,7 +20,7 @@ impl Execution {
     pub fn agenda(&self) -> Agenda {
         let pauses = self.chores.values().filter_map(|chore| chore.paused_until);
         let due = self.branches.values().filter_map(Branch::due).chain(pauses).chain(self.deadline).min();
-        let mut agenda = Agenda { due, ..Agenda::default() };
+        let mut agenda = Agenda { due: due.filter(|_| !self.is_queued()), ..Agenda::default() };
         for branch in self.branches.values() {
             if let Some(attempt) = branch.attempt()
                 && let (Resource::Activity(arn), Stage::Offered | Stage::Released) = (&attempt.resource, &attempt.stage)
@@ -73,6 +73,14 @@ impl Execution {
                 input: attempt.arguments.to_string(),
                 operation_id: branch.operation_id.clone().unwrap_or_default(),
             })
+        })
+    }
+
+    /// The tasks of activities, whether they are offered or claimed: each with its activity's ARN and its input.
+    pub fn activity_tasks(&self) -> impl Iterator<Item = (TaskId, &str, &str)> {
+        self.branches.values().filter_map(Branch::attempt).filter_map(|attempt| match &attempt.resource {
+            Resource::Activity(arn) => Some((attempt.task, arn.as_str(), &*attempt.arguments)),
+            _ => None,
         })
     }
 
@@ -130,6 +138,16 @@ impl Execution {
             _ => None,
         };
         Some(Call::Invoke { resource, parameters, operation_id, attempt: branch.answered, role_arn })
+    }
+
+    /// What it was started with. A long input is not in there.
+    pub fn started_with(&self) -> &Start {
+        &self.start
+    }
+
+    /// The id of its last event.
+    pub fn event_count(&self) -> u64 {
+        self.events
     }
 
     /// Whether the execution runs, or how it ended. Cheaper than [`Execution::describe`].

@@ -5,9 +5,13 @@
 //! | activity | `Offered`, `Claimed` | the worker's answer |
 //! | function or service | `Calling` | the call's result |
 //! | `.waitForTaskToken` | `Calling`, `Submitted` | the answer of the token's holder |
-//! | `.sync` | `Calling`, `Awaiting` | the end of the execution or the job that the call started |
+//! | `.sync` | `Calling`, `Awaiting` | the end of the execution or the job that the call started, or the answer of the token's holder |
+//! | `quorate:waitForSignal` | `Listening` | a signal |
 //!
 //! The timers start with the event `…Started`: a task that no worker claims never times out, as in AWS.
+//!
+//! A heartbeat sets its timer a little later than it has to. The next heartbeats then change nothing, and need not be stored, until that
+//! *slack* is used up. So no task times out early, and a dead worker is noticed late by at most the slack.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -20,13 +24,17 @@ use super::branch::{Answer, Attempt, BranchId, Phase, Stage, Text, Timeouts, tex
 use super::event::Details;
 use super::fault::{Fault, Origin, TIMEOUT};
 use super::run::Run;
-use super::task::waits_for_token;
-use super::{CallFailure, Callee, JOB_PREFIX, Refusal, TaskId, Verdict, jobs};
+use super::task::{has_token, waits_for_token};
+use super::{CallFailure, Callee, Execution, JOB_PREFIX, Refusal, TaskId, Verdict, jobs};
 use crate::definition::{Pattern, Resource};
 use crate::json::{self, DATA_BYTES_MAX};
 
 /// Begins the cause of a worker's result that is no JSON, or beyond its limits.
 pub(super) const UNUSABLE: &str = "The task's result is not usable";
+
+/// The slack of a heartbeat is this part of `HeartbeatSeconds`, and at most a minute.
+const SLACK_DIVISOR: u64 = 4;
+const SLACK_MILLIS_MAX: u64 = 60_000;
 
 /// How an attempt ended.
 pub(super) enum Outcome {
@@ -38,7 +46,7 @@ impl Attempt {
     pub fn new(task: TaskId, resource: Resource, arguments: Text, timeouts: Timeouts) -> Self {
         let stage = if matches!(resource, Resource::Activity(_)) { Stage::Offered } else { Stage::Calling };
         let (role_arn, deadline, heartbeat_deadline, early) = (None, None, None, None);
-        Self { task, resource, arguments, stage, timeouts, role_arn, deadline, heartbeat_deadline, early }
+        Self { task, resource, arguments, stage, timeouts, role_arn, deadline, heartbeat_deadline, early, span: None }
     }
 
     /// Picks the event for an activity, a function or a service, and starts its details.
@@ -57,8 +65,8 @@ impl Attempt {
     fn has_token_out(&self) -> bool {
         match self.stage {
             Stage::Claimed | Stage::Released | Stage::Submitted => true,
-            Stage::Calling => waits_for_token(&self.resource) && self.early.is_none(),
-            Stage::Offered | Stage::Awaiting { .. } => false,
+            Stage::Calling | Stage::Awaiting { .. } => has_token(&self.resource) && self.early.is_none(),
+            Stage::Offered | Stage::Listening(_) => false,
         }
     }
 
@@ -80,6 +88,26 @@ impl Attempt {
             Resource::Service { pattern, .. } => pattern,
             _ => Pattern::RequestResponse,
         }
+    }
+}
+
+impl Execution {
+    /// Whether a worker, or the holder of a token, has this task.
+    pub fn is_held(&self, task: TaskId) -> bool {
+        self.held_attempt(task).is_some()
+    }
+
+    /// Whether somebody has this task, and a heartbeat at this time would tell nothing that its timer does not allow for.
+    pub fn has_slack(&self, task: TaskId, now: u64) -> bool {
+        self.held_attempt(task).is_some_and(|attempt| {
+            let timer = attempt.heartbeat_deadline.zip(attempt.timeouts.heartbeat_seconds);
+            timer.is_none_or(|(deadline, seconds)| deadline >= now + seconds * 1000)
+        })
+    }
+
+    fn held_attempt(&self, task: TaskId) -> Option<&Attempt> {
+        let mut attempts = self.branches.values().filter_map(super::Branch::attempt);
+        attempts.find(|attempt| attempt.task == task && attempt.has_token_out() && attempt.stage != Stage::Released)
     }
 }
 
@@ -108,10 +136,14 @@ impl Run<'_, '_> {
         if attempt.stage == Stage::Calling {
             self.start_call(id, &mut attempt);
         }
+        attempt.span = self.new_span();
         let mocked = self.execution.mocked_attempt(id).map(|mocked| (mocked, attempt.clone()));
+        let listens = attempt.resource.is_signal_wait();
         self.suspend(id, Phase::Attempting(Box::new(attempt)));
-        if let Some((mocked, attempt)) = mocked {
-            self.answer_with_mock(id, &attempt, mocked);
+        match mocked {
+            Some((mocked, attempt)) => self.answer_with_mock(id, &attempt, mocked),
+            None if listens => self.listen(id),
+            None => {}
         }
     }
 
@@ -146,7 +178,8 @@ impl Run<'_, '_> {
     pub fn on_heartbeat(&mut self, task: TaskId) -> Result<(), Refusal> {
         let now = self.step.now;
         let (_, attempt) = self.find(task, Attempt::has_token_out)?;
-        attempt.renew_heartbeat(now);
+        let millis = attempt.timeouts.heartbeat_seconds.unwrap_or(0) * 1000;
+        attempt.renew_heartbeat(now + (millis / SLACK_DIVISOR).min(SLACK_MILLIS_MAX));
         Ok(())
     }
 
@@ -181,7 +214,9 @@ impl Run<'_, '_> {
             },
             Answer::Failure { error, cause } => {
                 let fault = Fault::reported(error, cause);
-                let verdict = Callee::Worker.verdict(fault.name());
+                // A job goes on whatever the holder of its token says, so it is stopped.
+                let has_job = matches!(self.attempt_mut(id).pattern(), Pattern::Sync | Pattern::Sync2);
+                let verdict = if has_job { Verdict::Unknown } else { Callee::Worker.verdict(fault.name()) };
                 self.conclude(id, Outcome::Failed(fault, verdict), None);
             }
         }
@@ -200,7 +235,8 @@ impl Run<'_, '_> {
             && let Some(handle) = jobs::take_handle(&attempt.resource, response)
         {
             let stage = Stage::Awaiting { call: self.execution.next_id(), arn: handle };
-            return self.submit(id, response, stage);
+            self.submit(id, response, stage);
+            return early.into_iter().for_each(|answer| self.answer(id, answer));
         }
         let outcome = match (outcome, early) {
             (Err(_), Some(answer)) => return self.answer(id, answer),
@@ -219,7 +255,8 @@ impl Run<'_, '_> {
                 }
                 (Pattern::Sync | Pattern::Sync2, Some(arn)) if starts_execution => {
                     let stage = Stage::Awaiting { call: self.execution.next_id(), arn: arn.into() };
-                    return self.submit(id, &response, stage);
+                    self.submit(id, &response, stage);
+                    return early.into_iter().for_each(|answer| self.answer(id, answer));
                 }
                 _ => Outcome::Done(response),
             },
@@ -253,6 +290,7 @@ impl Run<'_, '_> {
         }
         let fault = Fault { error: Some(TIMEOUT.into()), cause: None, origin };
         let attempt = self.take_attempt(id);
+        self.end_attempt_span(id, &attempt, Some(TIMEOUT));
         let (kind, details) = attempt.event(["ActivityTimedOut", "LambdaFunctionTimedOut", "TaskTimedOut"]);
         self.emit(id, kind, details.failure(&fault.error, &fault.cause));
         self.cancel(id, &attempt);
@@ -263,7 +301,7 @@ impl Run<'_, '_> {
     pub fn cancel(&mut self, id: BranchId, attempt: &Attempt) {
         let is_new = attempt.task > self.last_public_id;
         let is_held_back = attempt.stage == Stage::Calling && self.execution.follows_child(self.execution.branch(id));
-        if attempt.stage == Stage::Offered || is_new || is_held_back {
+        if matches!(attempt.stage, Stage::Offered | Stage::Listening(_)) || is_new || is_held_back {
             return; // nobody has had it
         }
         self.doubt_operation(id, attempt);
@@ -289,6 +327,8 @@ impl Run<'_, '_> {
             Outcome::Failed(fault, _) => failed(fault),
         };
         self.emit(id, kind, details);
+        let error = if let Outcome::Failed(fault, _) = &outcome { Some(fault.name()) } else { None };
+        self.end_attempt_span(id, &attempt, error);
         match outcome {
             Outcome::Failed(_, Verdict::Unknown) => self.cancel(id, &attempt),
             Outcome::Failed(_, Verdict::NotDone) if !matches!(attempt.resource, Resource::Activity(_)) => {

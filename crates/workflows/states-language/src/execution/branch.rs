@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::packed::Packed;
+use super::spans::OpenSpan;
 use super::stream::Stream;
 pub(super) use super::text::Text;
 use super::{OperationState, Rule, TaskId};
@@ -66,6 +67,9 @@ pub(super) struct Branch {
     /// The history that the branch has written since it last waited for something.
     #[serde(default, skip_serializing_if = "is_default")]
     pub idle_bytes: u64,
+    /// Covers its visit to the state. From the fourth version on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub span: Option<OpenSpan>,
 }
 
 /// What a branch waits for.
@@ -131,6 +135,9 @@ pub(super) struct Attempt {
     /// An answer that overtook the return of the call which carried the token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub early: Option<Answer>,
+    /// From the fourth version on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub span: Option<OpenSpan>,
 }
 
 #[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
@@ -156,6 +163,8 @@ pub(super) enum Stage {
     Submitted,
     /// The call has started this execution, or the job with this handle.
     Awaiting { call: TaskId, arn: String },
+    /// It waits for a signal with this name. From the fourth version on.
+    Listening(String),
 }
 
 /// What the holder of a token sends.
@@ -309,7 +318,7 @@ impl Branch {
             Phase::Attempting(attempt) => match attempt.stage {
                 Stage::Calling => Some(attempt.task),
                 Stage::Awaiting { call, .. } => Some(call),
-                Stage::Offered | Stage::Claimed | Stage::Released | Stage::Submitted => None,
+                Stage::Offered | Stage::Claimed | Stage::Released | Stage::Submitted | Stage::Listening(_) => None,
             },
             Phase::Forking | Phase::Joining => self.fork.as_ref()?.stream_call(),
             Phase::Ready | Phase::Waiting(_) | Phase::Pausing(_) | Phase::Halted => None,

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::branch::is_default;
-use super::{Event, Export, Outage, Reading, Verdict, Version};
+use super::{Event, Export, Labels, Outage, Reading, Signal, Verdict, Version};
 use crate::definition::{Definition, Resource};
 use crate::host::Host;
 use crate::mock_file::TestCase;
@@ -52,6 +52,15 @@ pub struct Start {
     /// The responses that its tasks get in place of calls. Needs [`Version::THIRD`].
     #[serde(default, skip_serializing_if = "is_default")]
     pub mocks: Option<Arc<TestCase>>,
+    /// Higher numbers go first wherever executions wait for each other. This and the next two need [`Version::FOURTH`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub priority: i8,
+    /// The labels, which its states may change.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub labels: Labels,
+    /// The `traceparent` of the span that has started it. The parent is 0 if the trace begins here.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub trace_parent: Option<String>,
 }
 
 impl Start {
@@ -216,6 +225,10 @@ pub enum Input {
     },
     /// `RedriveExecution`. Also resumes a parked compensation.
     Redrive,
+    /// A queued execution has its turn.
+    Admit,
+    /// A signal arrives. Needs [`Version::FOURTH`].
+    Signal(Signal),
     /// `UpdateMapRun`.
     UpdateMapRun {
         /// The map run.
@@ -242,6 +255,10 @@ pub enum Refusal {
     NotCompensating,
     /// The execution has no such map run.
     NoSuchMapRun,
+    /// A signal with this id has arrived before.
+    Repeated,
+    /// Too many signals wait, or too long ones.
+    InboxFull,
 }
 
 /// How a call failed.
@@ -484,4 +501,6 @@ pub enum Mutant {
     KeepsLock,
     /// A stop parks an execution that compensates.
     ParksOnRepeatedStop,
+    /// A signal that is repeated counts again.
+    ForgetsSignalIds,
 }

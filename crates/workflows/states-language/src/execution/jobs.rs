@@ -24,7 +24,7 @@ pub const JOB_PREFIX: &str = "job:";
 
 /// Takes the handle out of the result of a `.sync` task's call. A mocked result has none.
 pub(crate) fn take_handle(resource: &Resource, response: &mut Value) -> Option<String> {
-    if !matches!(resource, Resource::Service { pattern: Pattern::Sync, .. }) {
+    if !matches!(resource, Resource::Service { pattern: Pattern::Sync | Pattern::Sync2, .. }) {
         return None;
     }
     match response.as_object_mut()?.shift_remove(JOB_MEMBER)? {

@@ -21,6 +21,8 @@
 //! | `pivot` | what happens to a saga past its pivot |
 //! | `patience`, `waiting` | makes up for trouble of the engine; tells what has no end in sight |
 //! | `children` | stops the executions that this one no longer waits for |
+//! | `signals`, `labels`, `spans` | its inbox; the names by which it is found; its part of a trace |
+//! | `mending` | whether it can go on under another definition |
 //! | `claims`, `version` | what each step asserts; the forms in which an execution is stored |
 //!
 //! Rejected: replaying the history, because an execution would then grow with its age.
@@ -39,7 +41,9 @@ pub(crate) mod fork;
 mod interface;
 pub(crate) mod items;
 pub(crate) mod jobs;
+mod labels;
 mod map_run;
+mod mending;
 mod mocked;
 mod operation;
 mod packed;
@@ -48,6 +52,8 @@ mod patience;
 mod pivot;
 mod recovery;
 mod run;
+mod signals;
+mod spans;
 mod stream;
 pub(crate) mod task;
 mod text;
@@ -72,11 +78,16 @@ pub use self::interface::{
 };
 pub use self::items::{READ_BYTES_MAX, READER_FAILED};
 pub use self::jobs::{JOB_MEMBER, JOB_PREFIX};
+pub use self::labels::{LABELS_MAX, Labels, with_labels};
 use self::map_run::MapRun;
 use self::operation::Operation;
 pub use self::parts::{Needs, Parts};
 pub use self::patience::{INTERRUPTED, Outage};
 use self::run::Run;
+use self::signals::Inbox;
+pub use self::signals::{SIGNAL_BYTES_MAX, SIGNALS_MAX, Signal};
+use self::spans::OpenSpan;
+pub use self::spans::{Covered, Span};
 pub use self::stream::{Export, Reading, Shelf, Spooled};
 pub use self::text::PartId;
 pub use self::verdict::{Callee, UNSUPPORTED, Verdict, WORKER_FAILED, WORKER_KILLED};
@@ -133,6 +144,16 @@ pub struct Execution {
     /// How often each name of the test case was invoked. From the third version on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     mocked_invocations: BTreeMap<String, u64>,
+    /// Since when it waits for its turn under a limit, and does nothing. This and the next two from the fourth version on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    queued: Option<Millis>,
+    #[serde(default, skip_serializing_if = "Inbox::is_unused")]
+    inbox: Inbox,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    span: Option<OpenSpan>,
+    /// The spans that the engine has yet to take.
+    #[serde(skip)]
+    ended_spans: Vec<Span>,
     /// The changes of the spool that the engine has yet to take.
     #[serde(skip)]
     spooled: Vec<Spooled>,
@@ -162,6 +183,32 @@ impl Execution {
         run.on_start();
         run.proceed();
         execution
+    }
+
+    /// Makes an execution that does nothing until [`Input::Admit`]. Needs [`Version::FOURTH`].
+    pub fn start_queued(start: Start, step: &mut Step) -> Self {
+        let mut execution = Self { start, started: step.now, queued: Some(step.now), ..Self::default() };
+        let mut run = Run::new(&mut execution, step);
+        run.on_start();
+        run.proceed();
+        execution
+    }
+
+    /// Like [`Input::Redrive`], but an execution that has ended then does nothing until [`Input::Admit`]. Needs [`Version::FOURTH`].
+    ///
+    /// # Errors
+    /// See [`Execution::on`].
+    pub fn redrive_queued(&mut self, step: &mut Step) -> Result<(), Refusal> {
+        if self.end.is_none() {
+            return self.on(Input::Redrive, step);
+        }
+        self.queued = Some(step.now);
+        self.on(Input::Redrive, step).inspect_err(|_| self.queued = None)
+    }
+
+    /// Whether it waits for [`Input::Admit`].
+    pub fn is_queued(&self) -> bool {
+        self.queued.is_some()
     }
 
     /// Makes an execution that was stopped before it began. It has done nothing, and can be redriven.
@@ -204,6 +251,8 @@ impl Execution {
             Input::Recall => run.on_recall()?,
             Input::Park { reason } => run.on_park(reason)?,
             Input::Redrive => run.on_redrive()?,
+            Input::Admit => run.on_admit()?,
+            Input::Signal(signal) => run.on_signal(&signal)?,
             Input::UpdateMapRun { arn, concurrency_max, tolerated_count, tolerated_percentage } => {
                 run.on_update_map_run(&arn, concurrency_max, tolerated_count, tolerated_percentage)?;
             }

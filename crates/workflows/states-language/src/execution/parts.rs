@@ -88,7 +88,7 @@ impl Execution {
     }
 
     /// The execution's input, as the user wrote it.
-    pub(super) fn input(&self) -> &str {
+    pub fn input(&self) -> &str {
         self.long_input.as_deref().unwrap_or(&self.start.input)
     }
 
@@ -155,6 +155,7 @@ impl Execution {
                 Errand::StopExecution(_) | Errand::StopChild { .. } | Errand::Unlock { .. } => {}
             }
         }
+        self.inbox.waiting.iter_mut().for_each(|(_, payload)| visit(payload));
         for operation in &mut self.ledger {
             operation.visit_texts(visit);
         }

@@ -31,6 +31,7 @@ impl Run<'_, '_> {
     pub fn fail(&mut self, id: BranchId, fault: Fault) {
         let (state, fault) = (self.state(id), self.complete(id, fault));
         if fault.is(RUNTIME) {
+            self.end_state_span(id, Some(RUNTIME));
             return self.end(Status::Failed, fault, self.execution.branch(id).previous);
         }
         self.halt_children(id, Aborts::Told);
@@ -42,6 +43,7 @@ impl Run<'_, '_> {
             return self.remove_fork(id);
         }
         self.abandon_operation(id);
+        self.end_state_span(id, Some(fault.name()));
         match state.kind {
             Kind::Parallel(_) => drop(self.emit(id, "ParallelStateFailed", Details::NONE)),
             Kind::Map(_) => drop(self.emit(id, "MapStateFailed", Details::NONE)),
@@ -108,7 +110,9 @@ impl Run<'_, '_> {
         if !self.execution.breaks(Mutant::KeepsLock) {
             self.unlock(id);
         }
-        match mem::replace(&mut self.execution.branch_mut(id).phase, Phase::Halted) {
+        let phase = mem::replace(&mut self.execution.branch_mut(id).phase, Phase::Halted);
+        self.abort_spans(id, &phase);
+        match phase {
             Phase::Halted => return,
             Phase::Delegating { call, .. } => return self.stop_iteration(id, call),
             Phase::Attempting(attempt) => self.cancel(id, &attempt),
@@ -179,6 +183,7 @@ impl Run<'_, '_> {
 
     /// Ends an execution without success, after its children and its compensation, if it has any.
     pub fn end(&mut self, status: Status, fault: Fault, previous: u64) {
+        self.execution.queued = None;
         if self.execution.branches.contains_key(&ROOT) {
             self.halt(ROOT, Aborts::Untold);
         }
@@ -209,6 +214,8 @@ impl Run<'_, '_> {
             None => Details::new().failure(&end.error, &end.cause),
         };
         self.write(previous, kind, details);
+        let error = end.error.as_deref().unwrap_or(end.status.name());
+        self.end_execution_span(Some(error).filter(|_| end.status != Status::Succeeded));
         self.execution.deadline = None;
         self.execution.end = Some(End { at: self.step.now, ..end });
     }
@@ -230,6 +237,7 @@ impl Run<'_, '_> {
             self.resume_compensation(redriven);
             return Ok(());
         }
+        self.execution.span = self.new_span();
         self.set_deadline();
         self.resume(ROOT, redriven);
         Ok(())
@@ -237,8 +245,9 @@ impl Run<'_, '_> {
 
     /// Lets a halted branch try its state again, with all its retries.
     pub fn resume(&mut self, id: BranchId, after: u64) {
-        let state = self.state(id);
+        let (state, span) = (self.state(id), self.new_span());
         let branch = self.execution.branch_mut(id);
+        branch.span = span;
         (branch.previous, branch.retries, branch.idle_bytes) = (after, Vec::new(), 0);
         if !matches!(state.kind, Kind::Task(_) | Kind::Parallel(_) | Kind::Map(_)) {
             let details = Details::new().text("name", branch.state.as_str()).data("input", &branch.input);

@@ -75,6 +75,7 @@ impl<'r, 's> Run<'r, 's> {
         let first = start.start_at.as_ref().unwrap_or(&self.step.definition.start_at).clone();
         let input = json::parse(&start.input);
         self.write(0, "ExecutionStarted", details);
+        self.execution.span = self.new_span();
         self.set_deadline();
         match input {
             Ok(input) if self.step.definition.states.contains_key(&first) => {
@@ -87,7 +88,15 @@ impl<'r, 's> Run<'r, 's> {
     }
 
     pub fn set_deadline(&mut self) {
-        self.execution.deadline = self.timeout_seconds().map(|seconds| self.after(seconds));
+        let seconds = self.timeout_seconds().filter(|_| !self.execution.is_queued());
+        self.execution.deadline = seconds.map(|seconds| self.after(seconds));
+    }
+
+    pub fn on_admit(&mut self) -> Result<(), Refusal> {
+        self.execution.queued.take().ok_or(Refusal::TaskGone)?;
+        self.execution.branch_mut(ROOT).entered_at = self.step.now;
+        self.set_deadline();
+        Ok(())
     }
 
     /// How long the execution may take.
@@ -151,7 +160,9 @@ impl<'r, 's> Run<'r, 's> {
 
     /// Gives turns until all branches wait or the budget is spent.
     pub fn proceed(&mut self) {
-        self.take_turns();
+        if !self.execution.is_queued() {
+            self.take_turns();
+        }
         if self.step.version >= Version::THIRD {
             self.execution.pack();
         }
@@ -197,6 +208,9 @@ impl<'r, 's> Run<'r, 's> {
 
     fn carry_out(&mut self, id: BranchId) -> Result<(), Fault> {
         let state = self.state(id);
+        if let Some(template) = &state.labels {
+            self.set_labels(id, template)?;
+        }
         if let Some(template) = state.lock.as_ref().filter(|_| self.execution.branch(id).lock.is_none()) {
             let name = self.frame(id, Extra::Nothing, |frame| frame.string(template, "Lock", &*frame.data()?))?;
             return self.lock(id, checked_name(name, "Lock")?);
@@ -235,7 +249,9 @@ impl<'r, 's> Run<'r, 's> {
     }
 
     pub fn enter(&mut self, id: BranchId, name: String, input: Text) {
+        let span = self.new_span();
         let branch = self.execution.branch_mut(id);
+        branch.span = span;
         let details = Details::new().text("name", name.as_str()).data("input", &input);
         (branch.state, branch.input, branch.entered_after) = (name, input, branch.previous);
         (branch.retries, branch.answered, branch.operation_id, branch.result) = (Vec::new(), 0, None, None);
@@ -251,6 +267,7 @@ impl<'r, 's> Run<'r, 's> {
             Err(fault) => return self.fail(id, fault),
         };
         self.unlock(id);
+        self.end_state_span(id, None);
         let kind = events(self.state(id))[1];
         let branch = self.execution.branch_mut(id);
         let output = exit.output.as_ref().map_or_else(|| branch.input.clone(), text);

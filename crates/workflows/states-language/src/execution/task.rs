@@ -84,7 +84,7 @@ impl<'s> Run<'_, 's> {
             };
             self.execution.branch_mut(id).operation_id = Some(operation_id);
         }
-        let extra = if waits_for_token(&task.resource) { Extra::Token(task_id) } else { Extra::Nothing };
+        let extra = if has_token(&task.resource) { Extra::Token(task_id) } else { Extra::Nothing };
         let request = self.frame_on(id, &input, extra, |frame| Request::evaluate(frame, task))?;
         let mut attempt = Attempt::new(task_id, task.resource.clone(), text(&request.arguments), request.timeouts);
         attempt.role_arn = request.role_arn;
@@ -175,6 +175,11 @@ pub(super) fn is_registered(task: &Task) -> bool {
 
 pub(crate) fn waits_for_token(resource: &Resource) -> bool {
     matches!(resource, Resource::Service { pattern: Pattern::WaitForTaskToken, .. })
+}
+
+/// Whether the context has a token for a task on this resource. With `.sync`, its holder can end the task before the job ends.
+pub(crate) fn has_token(resource: &Resource) -> bool {
+    matches!(resource, Resource::Service { pattern, .. } if *pattern != Pattern::RequestResponse)
 }
 
 fn combines<'t>(task: &'t Task, resource: &str) -> Option<&'t Combines> {

@@ -52,7 +52,7 @@ pub enum Callee {
     Keys,
     /// `quorate:commit`.
     Commit,
-    /// `states:startExecution` and `aws-sdk:sfn:*`.
+    /// `states:startExecution`, `aws-sdk:sfn:*`, and the tasks on signals.
     Workflows,
     /// Any other service of AWS, through an optimized integration or `aws-sdk:`.
     Aws,
@@ -140,7 +140,9 @@ impl Callee {
                 ("lambda", "invoke") => Function,
                 ("quorate", "txn" | "changeService" | "readVerdict") => Keys,
                 ("quorate", "commit") => Commit,
-                ("states", "startExecution") | ("aws-sdk:sfn", _) => Workflows,
+                ("states", "startExecution") | ("aws-sdk:sfn", _) | ("quorate", "sendSignal" | "waitForSignal") => {
+                    Workflows
+                }
                 _ if service.starts_with("arn:") => Self::Other,
                 _ => Aws,
             },

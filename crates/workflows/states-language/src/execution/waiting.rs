@@ -17,12 +17,14 @@ const RETRIES_MIN: u64 = 3;
 impl Execution {
     /// When the state began that has waited longest.
     pub fn waits_since(&self) -> Option<Millis> {
-        let (branch, _) = self.longest_wait()?;
-        Some(branch.entered_at.max(self.redriven.unwrap_or(0)))
+        self.queued.or_else(|| Some(self.longest_wait()?.0.entered_at.max(self.redriven.unwrap_or(0))))
     }
 
     /// What that state waits for, in a sentence without any of the execution's data.
     pub fn describe_wait(&self) -> Option<String> {
+        if self.is_queued() {
+            return Some("It waits for its turn under the limit of its state machine.".into());
+        }
         let (branch, what) = self.longest_wait()?;
         let activity = match branch.attempt().map(|attempt| &attempt.resource) {
             Some(Resource::Activity(arn)) => format!(" Its activity is {}.", arn.rsplit(':').next().unwrap_or(arn)),
@@ -59,6 +61,7 @@ fn wait_of(branch: &Branch, is_undo: bool) -> Option<&'static str> {
             Stage::Calling if is_postponed(branch, attempt) => Some("waits for its turn to be called"),
             _ if branch.due().is_some() => None,
             Stage::Claimed => Some("has no answer from its worker, and no timeout"),
+            Stage::Listening(_) => Some("waits for a signal, and has no timeout"),
             Stage::Calling => Some("has no answer to its call, and no timeout"),
             Stage::Submitted => Some("has no answer to its task token, and no timeout"),
             Stage::Awaiting { arn, .. } => arn.starts_with(JOB_PREFIX).then_some("waits for a job, and has no timeout"),

@@ -1,4 +1,4 @@
-//! `ResultPath`: the one place within a state's input where its result is put. Missing objects on the way are created.
+//! One place within some data, such as the `ResultPath` at which a state's result is put. Missing objects on the way are created.
 
 use alloc::format;
 use alloc::string::String;
@@ -31,6 +31,15 @@ impl ReferencePath {
     /// Whether this is `$`.
     pub fn is_root(&self) -> bool {
         self.0.is_root()
+    }
+
+    /// What the data has at this place.
+    pub fn get<'v>(&self, data: &'v Value) -> Option<&'v Value> {
+        self.0.steps.iter().try_fold(data, |within, step| match step {
+            Step::Name(name) => within.get(name),
+            Step::Index(index) => within.get(position(*index, within.as_array()?.len())?),
+            _ => None, // a reference path has no other steps
+        })
     }
 
     /// Returns `target` with `value` at this place. Fails if something on the way has the wrong type.

@@ -18,7 +18,7 @@ use self::mock::Mock;
 use crate::definition::{self, Definition, Kind};
 use crate::execution::fault::{Fault, pause};
 use crate::execution::flow::{Exit, Frame};
-use crate::execution::task::{Request, waits_for_token};
+use crate::execution::task::{Request, has_token, waits_for_token};
 use crate::execution::{Call, CallFailure, Limits, fork, items};
 use crate::expression::uuid;
 use crate::time::{self, Millis};
@@ -76,7 +76,7 @@ pub fn test_state(
         if matches!(state.kind, Kind::Task(_) | Kind::Parallel(_) | Kind::Map(_)) {
             context["State"]["RetryCount"] = retries.into();
         }
-        if matches!(&state.kind, Kind::Task(task) if waits_for_token(&task.resource)) {
+        if matches!(&state.kind, Kind::Task(task) if waits_for_token(&task.resource) || has_token(&task.resource) && source.contains("Task.Token")) {
             context["Task"]["Token"] = id.as_str().into();
         }
         // A definition that does not ask for it sees the context exactly as AWS has it.

@@ -22,11 +22,11 @@ use crate::tasks::{Need, NodeTasks, OWN_TASKS};
 
 /// The names of AWS's services in `aws-sdk:`, so that none is taken for a misspelling of another. Source: the `serviceId`s of botocore.
 const AWS_SERVICES: &str = include_str!("aws-services.txt");
-/// The services that are not in the table of integrations, with their actions. Each accepts any pattern.
+/// The services that are not in the table of integrations, with their actions. Each but the tasks on signals accepts any pattern.
 const OWN: [(&str, &[&str]); 4] = [
     ("http", &["invoke"]),
     ("lambda", &["invoke"]),
-    ("quorate", &["changeService", "commit", "readVerdict", "txn"]),
+    ("quorate", &["changeService", "commit", "readVerdict", "sendSignal", "txn", "waitForSignal"]),
     ("states", &["startExecution"]),
 ];
 /// The names that AWS's command line or IAM has for a service, where those in `aws-sdk:` are quite different.
@@ -88,6 +88,10 @@ pub fn review(definition: &Definition) -> Review {
             let message = format!("The ItemReader of '{name}' has {setting}, which Quorate cannot read");
             warn(&mut review, "TASK_NOT_SUPPORTED", message, None);
         }
+    }
+    for location in &definition.spaced_braces {
+        let message = "This string is a constant, because it has spaces around {% %}. Remove them if it is meant as an expression";
+        warn(&mut review, "CONSTANT_WITH_BRACES", message.to_owned(), Some(location));
     }
     parameters::check(definition, &mut review);
     review
@@ -167,6 +171,9 @@ fn need_of(resource: &Resource) -> Result<Need<'_>, Flaw> {
     if let Some((_, actions)) = OWN.iter().find(|(name, _)| *name == service) {
         return match service {
             _ if !actions.contains(&action) => Err(no_such_action(service, action, actions)),
+            "quorate" if action.ends_with("Signal") && pattern != Pattern::RequestResponse => {
+                Err(suggestion(&format!("quorate:{action}")))
+            }
             "http" => Ok(Need::Origins),
             "lambda" => Ok(Need::Functions),
             "quorate" if matches!(action, "changeService" | "readVerdict") => Ok(Need::Upgrade),

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_aws::{Answer, Aws, Call, Error, Key, KeySource, Names, Operation, Settings, Unknown};
+use quorate_aws::{Answer, Aws, Behalf, Call, Error, Issuer, Key, KeySource, Names, Operation, Settings, Unknown};
 use quorate_frontend::Frontend;
 use quorate_frontend::auth::{Caller, Identity};
 use quorate_herd::Invocation;
@@ -14,6 +14,7 @@ use quorate_node::config::{AwsConfig, WorkflowsConfig};
 use quorate_states_language::definition::{Pattern, Resource};
 use quorate_states_language::execution::CallFailure;
 use quorate_tls::ClientOptions;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::integrations::OpenDatasets;
@@ -26,10 +27,66 @@ pub(crate) struct AwsTasks {
     config: AwsConfig,
 }
 
+/// Whose rights and region a call has. The handle of a job stores it, so the names are a stored format.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Principal {
+    /// The role in the state's `Credentials`.
+    pub role_arn: Option<String>,
+    /// This and the next are missing in the handles of earlier releases.
+    pub machine_arn: Option<String>,
+    pub machine_role_arn: Option<String>,
+}
+
+impl Principal {
+    pub fn of(invocation: &Invocation) -> Self {
+        let fields: Vec<_> = invocation.execution_arn.split([':', '/']).take(7).collect();
+        let machine_arn = fields.get(6).map(|name| format!("{}:stateMachine:{name}", fields[..5].join(":")));
+        Self {
+            role_arn: invocation.role_arn.clone(),
+            machine_arn,
+            machine_role_arn: Some(invocation.machine_role_arn.clone()),
+        }
+    }
+}
+
 impl AwsTasks {
     pub fn new(frontend: Frontend, config: &WorkflowsConfig) -> Result<Self, String> {
         let client = client(config)?;
         Ok(Self { client, datasets: OpenDatasets::default(), frontend, config: config.aws.clone().unwrap_or_default() })
+    }
+
+    pub fn assumes_machine_roles(&self) -> bool {
+        self.config.assume_machine_role
+    }
+
+    pub fn behalf<'p>(&self, principal: &'p Principal) -> Behalf<'p> {
+        let machine_role = principal.machine_role_arn.as_deref().filter(|_| self.assumes_machine_roles());
+        Behalf { machine_arn: principal.machine_arn.as_deref(), roles: [machine_role, principal.role_arn.as_deref()] }
+    }
+
+    /// Whether a task of Step Functions names a state machine that stays on AWS, or something of one.
+    pub fn is_remote(&self, invocation: &Invocation) -> bool {
+        let Resource::Service { service, .. } = &invocation.resource else { return false };
+        let members = ["StateMachineArn", "ExecutionArn", "MapRunArn"];
+        let arn = members.iter().find_map(|member| invocation.parameters.get(member)?.as_str());
+        let Some(name) = arn.and_then(|arn| arn.split([':', '/']).nth(6)) else { return false };
+        let matches =
+            |pattern: &String| pattern.strip_suffix('*').map_or(pattern == name, |stem| name.starts_with(stem));
+        matches!(service.as_str(), "states" | "aws-sdk:sfn") && self.config.remote_machines.iter().any(matches)
+    }
+
+    /// Makes a call that is no task's. Permissions are up to the caller.
+    pub async fn call_for(
+        &self,
+        principal: &Principal,
+        service: &str,
+        action: &str,
+        parameters: &Value,
+    ) -> Result<Answer, Error> {
+        let operation = operation(service, action).await.expect("the table has each action that the node calls itself");
+        self.client
+            .call(Call { operation, parameters, names: Names::Pascal, token: None, behalf: self.behalf(principal) })
+            .await
     }
 
     /// Carries out `aws-sdk:SERVICE:ACTION`.
@@ -58,12 +115,12 @@ impl AwsTasks {
     ) -> Result<Result<Answer, Error>, CallFailure> {
         let operation = operation(service, action).await?;
         self.permit(service, invocation.author.as_deref()).await?;
-        let Invocation { operation_id, attempt, role_arn, .. } = invocation;
+        let (Invocation { operation_id, attempt, .. }, principal) = (invocation, Principal::of(invocation));
         // With the token of a job that has failed, a retry would get that job again. With a new task token, it would be refused.
         let is_awaited = !matches!(invocation.resource, Resource::Service { pattern: Pattern::RequestResponse, .. });
         let is_new_job = is_awaited && *attempt > 0;
         let token = if is_new_job { format!("{operation_id}-{attempt}") } else { operation_id.clone() };
-        let call = Call { operation, parameters, names, token: Some(&token), role: role_arn.as_deref() };
+        let call = Call { operation, parameters, names, token: Some(&token), behalf: self.behalf(&principal) };
         Ok(self.client.call(call).await)
     }
 
@@ -149,16 +206,19 @@ fn is_job(invocation: &Invocation) -> bool {
 pub(super) fn client(config: &WorkflowsConfig) -> Result<Aws, String> {
     let located = |(service, why): (Option<String>, String)| format!("{}: {why}", table_name(service.as_deref()));
     let common = config.aws.clone().unwrap_or_default();
-    let common_key = key_source(&common).map_err(|why| located((None, why.to_owned())))?;
+    let common_key = key_source(&common).map_err(|why| located((None, why)))?;
     let mut services = BTreeMap::new();
     for (service, own) in &common.services {
         let wrong = |why: &str| located((Some(service.clone()), why.to_owned()));
         if !own.services.is_empty() {
             return Err(wrong("a service has no `services` of its own"));
         }
+        if own.assume_machine_role || !own.remote_machines.is_empty() {
+            return Err(wrong("`assume_machine_role` and `remote_machines` belong into [workflows.aws]"));
+        }
         let endpoint =
             own.endpoint.clone().or(common.endpoint.clone()).ok_or_else(|| wrong("`endpoint` is missing"))?;
-        let key = key_source(own).map_err(wrong)?.or(common_key.clone());
+        let key = key_source(own).map_err(|why| wrong(&why))?.or(common_key.clone());
         let region = own.region.clone().or(common.region.clone());
         services.insert(service.clone(), Settings { endpoint, region, key });
     }
@@ -169,13 +229,41 @@ pub(super) fn client(config: &WorkflowsConfig) -> Result<Aws, String> {
     } else {
         Err("no service is configured".to_owned()) // reading the system's CAs takes time
     };
-    Aws::new(settings, services, tls).map_err(located)
+    let has_web_identity = common
+        .services
+        .values()
+        .map(|own| &own.credentials)
+        .chain([&common.credentials])
+        .flatten()
+        .any(|it| it == "web_identity");
+    let client = Aws::new(settings, services, tls).map_err(located)?;
+    let needs = [
+        (common.assume_machine_role, "`assume_machine_role`", "sts"),
+        (has_web_identity, "a web identity", "sts"),
+        (!common.remote_machines.is_empty(), "`remote_machines`", "sfn"),
+        (
+            config.status_events.as_ref().is_some_and(|events| events.bus.is_some()),
+            "`bus` in [workflows.status_events]",
+            "eventbridge",
+        ),
+    ];
+    match needs.into_iter().find(|(is_set, _, service)| *is_set && !client.is_configured(service)) {
+        Some((_, setting, service)) => {
+            Err(located((None, format!("{setting} needs an `endpoint`, for all services or for `{service}`"))))
+        }
+        None => Ok(client),
+    }
 }
 
-fn key_source(config: &AwsConfig) -> Result<Option<KeySource>, &'static str> {
+fn key_source(config: &AwsConfig) -> Result<Option<KeySource>, String> {
     let AwsConfig { access_key_id, secret_access_key, session_token, credentials_file, profile, .. } = config.clone();
     match (access_key_id, secret_access_key, session_token, credentials_file, profile) {
-        (None, None, None, None, None) => Ok(None),
+        (None, None, None, None, None) => {
+            config.credentials.as_deref().map(|name| Issuer::named(name).map(KeySource::Issued)).transpose()
+        }
+        _ if config.credentials.is_some() => {
+            Err("with `credentials`, give no key and no `credentials_file`".to_owned())
+        }
         (Some(id), Some(secret), session_token, None, None) => {
             Ok(Some(KeySource::Given(Key { id, secret, session_token })))
         }
@@ -183,7 +271,8 @@ fn key_source(config: &AwsConfig) -> Result<Option<KeySource>, &'static str> {
             Ok(Some(KeySource::File { path, profile: profile.unwrap_or_else(|| "default".to_owned()) }))
         }
         _ => {
-            Err("give either `access_key_id` and `secret_access_key`, or `credentials_file` and perhaps its `profile`")
+            Err("give either `access_key_id` and `secret_access_key`, or `credentials_file` and perhaps its `profile`"
+                .to_owned())
         }
     }
 }

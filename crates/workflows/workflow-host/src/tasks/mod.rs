@@ -1,11 +1,12 @@
 //! What the tasks of a workflow can call. Requests to the cluster have the rights of the definition's author. Other servers are reached
 //! only if the node's configuration names them.
 
-mod aws;
+pub(crate) mod aws;
 mod commit;
 pub(crate) mod integrations;
 mod keys;
 pub(crate) mod locks;
+pub(crate) mod receivers;
 pub(crate) mod services;
 mod web;
 
@@ -15,8 +16,9 @@ use std::time::Duration;
 use quorate_frontend::auth::Caller;
 use quorate_frontend::{Call, Error, Frontend};
 use quorate_herd::{Error as HerdError, FIRST_SHARD, Herd, Invocation};
-use quorate_node::config::WorkflowsConfig;
+use quorate_node::config::{StatusEventsConfig, WorkflowsConfig};
 use quorate_postgres::Committer;
+use quorate_spans::Tracer;
 use quorate_states_language::definition::Resource;
 use quorate_states_language::execution::{CallFailure, Callee, UNSUPPORTED};
 use quorate_stepfunctions::Api;
@@ -31,8 +33,7 @@ use services::{ServiceTask, ServiceTasks};
 use web::Web;
 
 /// What is said of an unknown task that begins with `quorate:`.
-pub(crate) const OWN_TASKS: &str =
-    "Quorate's own tasks are quorate:txn, quorate:commit, quorate:changeService and quorate:readVerdict";
+pub(crate) const OWN_TASKS: &str = "Quorate's own tasks are quorate:txn, quorate:commit, quorate:sendSignal, quorate:waitForSignal, quorate:changeService and quorate:readVerdict";
 /// How long a task pauses before it repeats a request that the cluster has not answered.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -44,6 +45,8 @@ pub(crate) struct NodeTasks {
     services: Arc<dyn ServiceTasks>,
     web: Web,
     committer: Committer,
+    status_events: StatusEventsConfig,
+    tracer: Option<Arc<Tracer>>,
     has_lambda_endpoint: bool,
     has_origins: bool,
 }
@@ -63,7 +66,10 @@ pub(crate) enum Need<'a> {
 pub(crate) fn check(config: &WorkflowsConfig) -> Result<(), String> {
     Committer::check(&config.databases)?;
     aws::client(config)?;
-    Web::new(config).map(drop)
+    let (web, events) = (Web::new(config)?, config.status_events.as_ref());
+    let checked =
+        receivers::subscriptions(events, false).and_then(|_| events.map_or(Ok(()), |it| web.check_webhook(it)));
+    checked.map_err(|why| format!("[workflows.status_events]: {why}"))
 }
 
 impl NodeTasks {
@@ -73,13 +79,27 @@ impl NodeTasks {
         api: Api,
         services: Arc<dyn ServiceTasks>,
         config: &WorkflowsConfig,
+        tracer: Option<Arc<Tracer>>,
     ) -> Result<Self, String> {
         let committer = commit::committer(&frontend, Some(herd.clone()), config)?;
         let aws = AwsTasks::new(frontend.clone(), config)?;
         let has_lambda_endpoint = config.lambda_endpoint.is_some();
         let has_origins = !config.http_allowed.is_empty() || !config.connections.is_empty();
         let (herd, web) = (herd.clone(), Web::new(config)?);
-        Ok(Self { frontend, api, aws, herd, services, web, committer, has_lambda_endpoint, has_origins })
+        let status_events = config.status_events.clone().unwrap_or_default();
+        Ok(Self {
+            frontend,
+            api,
+            aws,
+            herd,
+            services,
+            web,
+            committer,
+            status_events,
+            tracer,
+            has_lambda_endpoint,
+            has_origins,
+        })
     }
 
     /// How a task of this author that has this need would fail at this node.
@@ -113,6 +133,17 @@ impl NodeTasks {
         }
     }
 
+    /// Runs a task of Step Functions on a state machine that stays on AWS.
+    pub async fn call_remote(&self, invocation: &Invocation) -> Result<Value, CallFailure> {
+        match &invocation.resource {
+            Resource::Service { service, pattern, .. } if service == "states" => {
+                integrations::remote::start(&self.aws, *pattern, invocation).await
+            }
+            Resource::Service { operation, .. } => self.aws.invoke("sfn", operation, invocation).await,
+            Resource::Activity(_) | Resource::Lambda(_) => unreachable!("only a service names a state machine"),
+        }
+    }
+
     /// Runs a task that is no call of Step Functions itself.
     pub async fn call(&self, invocation: Invocation) -> Result<Value, CallFailure> {
         if invocation.role_arn.is_some() && self.is_signed(&invocation.resource) {
@@ -136,6 +167,9 @@ impl NodeTasks {
             ("quorate", "commit") => commit::run(&self.frontend, &self.committer, &invocation).await,
             ("quorate", "changeService") => self.services.change(self.service_task(&invocation).await?).await,
             ("quorate", "readVerdict") => self.services.read_verdict(self.service_task(&invocation).await?).await,
+            ("quorate", "waitForSignal") => {
+                Err(CallFailure::new(UNSUPPORTED, "only an execution has an inbox: give the test a mock"))
+            }
             ("quorate", _) => Err(CallFailure::new("Quorate.Unsupported", OWN_TASKS)),
             _ => {
                 let cause = format!("Quorate cannot call {service}:{operation}. Let a worker of an activity do it");

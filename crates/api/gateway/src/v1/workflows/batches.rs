@@ -33,6 +33,7 @@ pub(super) async fn operate<B, A>(
     let body = body.bytes(REQUEST_BYTES_MAX).await?;
     let account = account(services).to_owned();
     let operations = offload_message(move || operations(target, known, &account, members_in(&body)?)).await??;
+    let operations = operations.into_iter().map(|operation| operation.traced_as(head)).collect();
     Ok(Reply::encoded(run(services, operations).await.to_string()))
 }
 

@@ -8,10 +8,12 @@ use super::shapes::Members as _;
 use super::shapes::{Date, Document, Object, shapes};
 use super::translation::{Subject, Target};
 use super::{FORMAT, MACHINE, PAGE_TOKEN};
+use crate::v1::content::Empty;
 use crate::v1::parameter::{LIMIT, Parameter, in_path, query};
 use crate::v1::permission::Needs;
 use crate::v1::route::routes;
 use crate::v1::route::{Rate, Waits};
+use quorate_schema::Either;
 use std::collections::BTreeMap;
 
 const OF_MACHINE: Parameter =
@@ -26,6 +28,8 @@ const NAME_EXACT: Parameter = query("name_exact", "Only exactly this name. It us
 const SINCE: Parameter =
     query("since", "Only those that started since then: an age such as `15m`, or a time of RFC 3339.");
 const UNTIL: Parameter = query("until", "Only those that started until then.");
+const ERROR: Parameter = query("error", "Only those that ended with the error of this name.");
+const LABEL: Parameter = query("label", "Only those with this label: `NAME=VALUE`. It may be given several times.");
 const EXECUTION: Parameter = in_path("execution", "`MACHINE:NAME`, or an ARN.").example("nap:first");
 const MAP: Parameter = query("map", "With `iteration`: leaves out the other iterations of this `Map` state.");
 const ITERATION: Parameter = query("iteration", "An index such as `2`, or `2.0` in a `Map` within a `Map`.");
@@ -67,6 +71,8 @@ routes! {
             NAME_EXACT,
             SINCE,
             UNTIL,
+            ERROR,
+            LABEL,
             query("status", "`parked` are running executions whose compensation waits for a person, and `stuck` those that have made no progress for \
                 `stuck_after_ms`.").one_of(&["running", "succeeded", "failed", "timed_out", "aborted", "parked", "stuck"]),
             LIMIT,
@@ -81,7 +87,7 @@ routes! {
         needs: Needs::Login,
         run: operate(services, Target("Quorate.CountExecutions", Subject::Nothing), name, head, body),
         rate: Rate::PerOperation,
-        parameters: &[OF_MACHINE, MAP_RUN, OF_NAME, NAME_PREFIX, NAME_EXACT, SINCE, UNTIL, PAGE_TOKEN],
+        parameters: &[OF_MACHINE, MAP_RUN, OF_NAME, NAME_PREFIX, NAME_EXACT, SINCE, UNTIL, ERROR, LABEL, PAGE_TOKEN],
     }
 
     /// Start many executions.
@@ -123,6 +129,25 @@ routes! {
         run: operate(services, Target("Quorate.WaitForExecution", Subject::Execution), name, head, body),
         rate: Rate::PerOperation,
         parameters: &[EXECUTION, query("wait", "Wait so long for its end: seconds or a duration, up to 600 s.")],
+    }
+
+    /// Delete an execution that has ended, with its history.
+    deleteExecution: DELETE "/v1/executions/{execution}" -> Empty {
+        needs: Needs::Login,
+        run: operate(services, Target("Quorate.DeleteExecution", Subject::Execution), name, head, body),
+        rate: Rate::PerOperation,
+        parameters: &[in_path("execution", "An execution that has ended: `MACHINE:NAME`, or an ARN.")],
+    }
+
+    /// Send a signal to an execution.
+    ///
+    /// It is kept until a task `quorate:waitForSignal` takes it.
+    signalExecution: POST "/v1/executions/{execution}/signals" (Signal) -> Signalled {
+        needs: Needs::Login,
+        run: operate(services, Target("Quorate.SignalExecution", Subject::Execution), name, head, body),
+        rate: Rate::PerOperation,
+        parameters: &[EXECUTION],
+        example: r#"{"name": "approved", "payload": {"limit": 500}, "id": "ticket-7"}"#,
     }
 
     /// Show the definition that an execution runs.
@@ -213,7 +238,25 @@ shapes! {
         /// By default a random one. With a name, the request may be repeated.
         name[?]: String,
         input[?]: Document,
+        /// From -100 to 100; higher numbers go first. Default: 0.
+        priority[?]: i32,
+        labels[?]: Object,
+        /// At most 4. If an execution with this name runs, it gets them.
+        signals[?]: Vec<Signal>,
     }
+    Signal {
+        name: String,
+        /// Default: `{}`.
+        payload[?]: Document,
+        /// With an id, the request may be repeated.
+        id[?]: String,
+    }
+    Signalled {
+        /// The execution has had a signal with this id before.
+        repeated: bool,
+    }
+    /// Either `signal` or `taskToken`.
+    WaitingTask { state: String, signal[?]: String, taskToken[?]: String }
     StartedExecution { executionArn: String, startDate: Date }
     Execution {
         executionArn: String,
@@ -239,6 +282,16 @@ shapes! {
         testCase[?]: String,
         redriveStatus[?]: String = ["REDRIVABLE", "NOT_REDRIVABLE", "REDRIVABLE_BY_MAP_RUN"],
         redriveStatusReason[?]: String,
+        labels[?]: BTreeMap<String, String>,
+        priority[?]: i32,
+        /// It waits for its turn under a limit, or one of its tasks does.
+        waitsForLimit[?]: bool,
+        /// At most 100 of the tasks that wait for a signal or for their token.
+        waits[?]: Vec<WaitingTask>,
+        /// The names of the signals that no task has taken.
+        unreadSignals[?]: Vec<String>,
+        /// Its trace in OpenTelemetry.
+        traceId[?]: String,
         traceHeader[?]: String,
         inputDetails[?]: Object,
         outputDetails[?]: Object,
@@ -277,6 +330,8 @@ shapes! {
         stateMachineAliasArn[?]: String,
         redriveCount[?]: u32,
         redriveDate[?]: Date,
+        error[?]: String,
+        labels[?]: BTreeMap<String, String>,
         /// Only in the list of stuck executions.
         stuck[?]: Stuck,
         compensation[?]: Compensation,
@@ -297,7 +352,7 @@ shapes! {
         machine[?]: String,
         input[?]: Document,
     }
-    BatchStart { machine[?]: String, name[?]: String, input[?]: Document }
+    BatchStart { machine[?]: String, name[?]: String, input[?]: Document, priority[?]: i32, labels[?]: Object, signals[?]: Vec<Signal> }
     BatchResults {
         /// In the order of the request.
         results: Vec<BatchResult>,
@@ -325,6 +380,8 @@ shapes! {
         executions: Vec<String>,
         /// A repeated request with the same token redrives nothing again.
         clientToken[?]: String,
+        /// Goes on under another definition: the number of a version, the name of an alias, or `$LATEST`.
+        version[?]: Either<String, u32>,
     }
     ExecutionHistory {
         events: Vec<Object>,
@@ -370,6 +427,8 @@ shapes! {
     Redrive {
         /// A repeated request with the same token redrives nothing again.
         clientToken[?]: String,
+        /// Goes on under another definition: the number of a version, the name of an alias, or `$LATEST`.
+        version[?]: Either<String, u32>,
     }
     Redriven { redriveDate: Date }
     Park { reason[?]: String }

@@ -39,7 +39,7 @@ routes! {
     }
 
     /// Give a state machine a new definition.
-    updateStateMachine: PATCH "/v1/workflows/{machine}" (NewDefinition) -> UpdatedMachine {
+    updateStateMachine: PATCH "/v1/workflows/{machine}" (ChangedMachine) -> UpdatedMachine {
         needs: Needs::Login,
         run: operate(services, Target("AWSStepFunctions.UpdateStateMachine", Subject::Machine), name, head, body),
         rate: Rate::PerOperation,
@@ -86,6 +86,15 @@ routes! {
         rate: Rate::PerOperation,
         parameters: &[MACHINE, SCHEDULE],
         example: r#"{"cron": "30 2 * * *"}"#,
+    }
+
+    /// Pause a schedule, or let it go on.
+    pauseSchedule: PATCH "/v1/workflows/{machine}/schedules/{schedule}" (SchedulePause) -> NextStart {
+        needs: Needs::Login,
+        run: operate(services, Target("Quorate.PauseSchedule", Subject::Schedule), name, head, body),
+        rate: Rate::PerOperation,
+        parameters: &[MACHINE, SCHEDULE],
+        example: r#"{"paused": true}"#,
     }
 
     /// Delete a schedule.
@@ -174,6 +183,14 @@ routes! {
         example: r#"{"definition": {"StartAt": "Nap", "States": {"Nap": {"Type": "Wait", "Seconds": 600, "End": true}}}}"#,
     }
 
+    /// Run a definition with a mock for each task, and without waits.
+    testDefinition: POST "/v1/definitions/test" (DefinitionTest) -> DefinitionTestResult {
+        needs: Needs::Login,
+        run: operate(services, Target("Quorate.TestDefinition", Subject::Nothing), name, head, body),
+        rate: Rate::PerOperation,
+        example: r#"{"definition": {"StartAt": "Nap", "States": {"Nap": {"Type": "Wait", "Seconds": 600, "End": true}}}}"#,
+    }
+
     /// Run one state, with a mock or with its real task.
     testState: POST "/v1/definitions/test-state" (StateTest) -> StateTestResult {
         needs: Needs::Login,
@@ -194,12 +211,13 @@ shapes! {
     NewMachine {
         definition: Document,
         type[?]: String = ["STANDARD", "EXPRESS"],
-        /// Kept, but gives no rights.
+        /// It gives rights only with `assume_machine_role`.
         roleArn[?]: String,
     }
     CreatedMachine { stateMachineArn: String, creationDate: Date, diagnostics[?]: Vec<Diagnostic> }
     Diagnostic { severity: String = ["ERROR", "WARNING"], code: String, message: String, location[?]: String }
     NewDefinition { definition: Document }
+    ChangedMachine { definition: Document, roleArn[?]: String }
     UpdatedMachine { updateDate: Date, revisionId[?]: String, diagnostics[?]: Vec<Diagnostic> }
     StateMachine {
         stateMachineArn: String,
@@ -286,13 +304,22 @@ shapes! {
         input: String,
         cron[?]: String,
         everySeconds[?]: u32,
+        timeZone[?]: String,
+        overlap[?]: String = ["SKIP", "REPLACE"],
+        paused[?]: bool,
         nextDate[?]: Date,
     }
+    SchedulePause { paused: bool }
     /// Either `cron` or `everySeconds`.
     NewSchedule {
-        /// In UTC.
+        /// Also AWS's `cron(…)`, `rate(…)` and `at(…)`.
         cron[?]: String,
         everySeconds[?]: u32,
+        /// Such as `Europe/Berlin`. Default: UTC.
+        timeZone[?]: String,
+        /// What a tick does while the last execution runs. Default: `ALLOW`.
+        overlap[?]: String = ["ALLOW", "SKIP", "REPLACE"],
+        paused[?]: bool,
         input[?]: Document,
     }
     NextStart { nextDate[?]: Date }
@@ -323,6 +350,21 @@ shapes! {
     UpdatedAlias { updateDate[?]: Date }
     DefinitionToValidate { definition: Document, type[?]: String = ["STANDARD", "EXPRESS"] }
     Validation { result: String = ["OK", "FAIL"], diagnostics: Vec<Diagnostic>, truncated[?]: bool }
+    DefinitionTest {
+        definition: Document,
+        input[?]: Document,
+        /// By the name of each task: `{"Return": …}`, `{"Throw": {"Error": …}}`, or a response of a mock file.
+        mocks[?]: Document,
+    }
+    DefinitionTestResult {
+        status: String = ["RUNNING", "SUCCEEDED", "FAILED", "TIMED_OUT", "ABORTED"],
+        output[?]: String,
+        error[?]: String,
+        cause[?]: String,
+        /// Why it has not ended.
+        obstacle[?]: String,
+        graph: Graph,
+    }
     StateTest {
         definition: Document,
         /// Without it, the definition is a single state.

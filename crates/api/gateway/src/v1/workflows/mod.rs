@@ -8,18 +8,20 @@
 //! | `limit`, and `next` with the path of the next page | `maxResults`, `nextToken` |
 //! | a status of HTTP, and `exception` beside `error` | an exception |
 //!
-//! `machines`, `executions` and `tasks` declare the routes, with the members that `shapes` gives them.
+//! `machines`, `executions`, `tasks`, `policies` and `triggers` declare the routes, with the members that `shapes` gives them.
 //! `translation` makes the operation, `batches` makes many of one request, and `queues` adds what all nodes know of workers.
 //! `shards` has the routes that are no operation.
 
 mod batches;
 pub(super) mod executions;
 pub(super) mod machines;
+pub(super) mod policies;
 mod queues;
 mod shapes;
 pub(super) mod shards;
 pub(super) mod tasks;
 mod translation;
+pub(super) mod triggers;
 
 use bytes::Bytes;
 use http::{Response, StatusCode};
@@ -84,7 +86,7 @@ async fn respond(
     let is_short = body.len() <= SHORT_BODY_BYTES_MAX;
     let translate = move || Operation::of(target, known, &own_account, &name, members_in(&body)?);
     let operation = if is_short { translate()? } else { offload_message(translate).await?? };
-    let operation = with_parameters(operation, &query, account(services))?;
+    let operation = with_parameters(operation, &query, account(services))?.traced_as(head);
     let answer =
         if is_short { call_with_short_body(services, operation).await } else { call(services, operation).await };
     let answer = match answer {
@@ -126,24 +128,33 @@ fn members_in(body: &Bytes) -> Result<Map<String, Value>, Refused> {
     if body.is_empty() { Ok(Map::new()) } else { parse_json_within(body, OF_REQUESTS) }
 }
 
-async fn call(services: &Services, Operation { target, region, members }: Operation) -> Result<String, Exception> {
+async fn call(
+    services: &Services,
+    Operation { target, region, trace_parent, members }: Operation,
+) -> Result<String, Exception> {
     let body = offload_message(move || Value::Object(members).to_string()).await;
     let body = body.map_err(|error| unavailable(error.to_string()))?;
-    send(services, target, region, body.into()).await
+    send(services, target, region, trace_parent, body.into()).await
 }
 
 async fn call_with_short_body(services: &Services, operation: Operation) -> Result<String, Exception> {
-    let Operation { target, region, members } = operation;
-    send(services, target, region, Value::Object(members).to_string().into()).await
+    let Operation { target, region, trace_parent, members } = operation;
+    send(services, target, region, trace_parent, Value::Object(members).to_string().into()).await
 }
 
-async fn send(services: &Services, target: &str, region: Option<String>, body: Bytes) -> Result<String, Exception> {
+async fn send(
+    services: &Services,
+    target: &str,
+    region: Option<String>,
+    trace_parent: Option<String>,
+    body: Bytes,
+) -> Result<String, Exception> {
     let workflows = services.workflows().ok_or_else(|| unavailable("this node runs no workflows".to_owned()))?;
     let (target, region) = (target.to_owned(), region.unwrap_or_else(|| REGION.to_owned()));
     workflows
         .respond(
             services.frontend(),
-            Request { target, region, caller: services.call().caller, invocation_id: None, body },
+            Request { target, region, caller: services.call().caller, invocation_id: None, trace_parent, body },
         )
         .await
 }
@@ -168,6 +179,7 @@ fn code_of(exception: &Exception) -> Code {
         | "ExecutionAlreadyExists"
         | "ExecutionNotCompensating"
         | "ExecutionNotRedrivable"
+        | "ExecutionNotRunning"
         | "ServiceQuotaExceededException"
         | "StateMachineAlreadyExists"
         | "StateMachineDeleting"

@@ -12,7 +12,7 @@ use crate::v1::route::routes;
 use crate::v1::route::{Rate, Waits};
 use serde_json::Value;
 
-const ACTIVITY: Parameter = in_path("activity", "The name of an activity, or its ARN.").example("pack");
+pub(super) const ACTIVITY: Parameter = in_path("activity", "The name of an activity, or its ARN.").example("pack");
 
 routes! {
     |services, name, head, body|
@@ -167,6 +167,8 @@ shapes! {
         /// Text that holds JSON.
         input: String,
         operationId: String,
+        /// The parent of the worker's span, if the execution is traced.
+        traceParent[?]: String,
         /// Begin such a task only after a heartbeat for it was accepted.
         redelivered: bool,
     }

@@ -4,15 +4,15 @@ use quorate_timing::duration;
 use serde_json::{Map, Value};
 
 use super::super::page;
-use super::super::request::{Query, moment, text};
+use super::super::request::{Head, Query, moment, text};
 use crate::refusal::Refused;
 
 /// The region of a request without a signature.
 pub(crate) const REGION: &str = "us-east-1";
-/// The API demands a role. Tasks run with the rights of the user who wrote the definition, so it means nothing.
+/// The API demands a role, which counts only with `assume_machine_role`.
 const ROLE: &str = "role/quorate";
 /// The members that hold JSON as text.
-const DOCUMENTS: [&str; 5] = ["definition", "input", "output", "variables", "context"];
+const DOCUMENTS: [&str; 7] = ["definition", "input", "output", "variables", "context", "payload", "mocks"];
 
 /// The `X-Amz-Target` of the operation that a route stands for, and what the route's path names.
 #[derive(Clone, Copy)]
@@ -22,6 +22,7 @@ pub(super) struct Operation {
     /// Its `X-Amz-Target`.
     pub target: &'static str,
     pub region: Option<String>,
+    pub trace_parent: Option<String>,
     pub members: Map<String, Value>,
 }
 
@@ -33,6 +34,10 @@ pub(super) enum Subject {
     Name,
     Machine,
     Schedule,
+    Trigger,
+    /// The machine or the activity that has a limit.
+    LimitedMachine,
+    LimitedActivity,
     /// An alias that does not exist yet.
     NewAlias,
     Alias,
@@ -48,6 +53,12 @@ pub(super) fn with_parameters(mut operation: Operation, query: &Query, account: 
         let (member, value): (&str, Value) = match parameter {
             "region" => {
                 operation.region = Some(value);
+                continue;
+            }
+            "label" => {
+                let (name, value) =
+                    value.split_once('=').ok_or_else(|| Refused::bad_request("`label` is NAME=VALUE"))?;
+                operation.members.entry("labels").or_insert(Value::Null)[name] = value.into();
                 continue;
             }
             "limit" => ("maxResults", page::limit(query)?.into()),
@@ -99,6 +110,11 @@ impl Operation {
                 drop(members.insert("includeDiagnostics".to_owned(), true.into()))
             }
             "ValidateStateMachineDefinition" => drop(members.insert("severity".to_owned(), "WARNING".into())),
+            "StartExecution" | "StartSyncExecution" => {
+                let signals = members.get_mut("signals").and_then(Value::as_array_mut).into_iter().flatten();
+                signals.filter_map(Value::as_object_mut).for_each(documents_to_text);
+            }
+            "RedriveExecution" => name_definition(&arn(account, "execution", name), &mut members)?,
             "ExchangeTasks" => complete_exchange(account, &mut members)?,
             _ => {}
         }
@@ -112,14 +128,41 @@ impl Operation {
             Subject::Alias => add("stateMachineAliasArn", format!("{}:{alias}", arn(account, "stateMachine", owner))),
             Subject::MapRun => add("mapRunArn", name.to_owned()),
             Subject::Activity => add("activityArn", arn(account, "activity", name)),
-            Subject::Schedule => {
-                let (machine, schedule) = name.rsplit_once("/schedules/").unwrap_or_default();
+            Subject::LimitedMachine => add("resourceArn", arn(account, "stateMachine", name)),
+            Subject::LimitedActivity => add("resourceArn", arn(account, "activity", name)),
+            Subject::Schedule | Subject::Trigger => {
+                let between = if matches!(subject, Subject::Schedule) { "/schedules/" } else { "/triggers/" };
+                let (machine, own) = name.rsplit_once(between).unwrap_or_default();
                 add("stateMachineArn", arn(account, "stateMachine", machine));
-                add("name", schedule.to_owned())
+                add("name", own.to_owned())
             }
         };
-        Ok(Self { target, region: None, members })
+        Ok(Self { target, region: None, trace_parent: None, members })
     }
+
+    /// The same within the trace of this request.
+    pub fn traced_as(self, head: &Head) -> Self {
+        Self { trace_parent: crate::step_functions::trace_parent(&head.headers), ..self }
+    }
+}
+
+/// Turns the `version` of a redrive into the ARN that leads to its definition.
+fn name_definition(execution_arn: &str, members: &mut Map<String, Value>) -> Result<(), Refused> {
+    let qualifier = match members.shift_remove("version") {
+        None | Some(Value::Null) => return Ok(()),
+        Some(Value::String(name)) if name == "$LATEST" => String::new(),
+        Some(Value::String(name)) => format!(":{name}"),
+        Some(Value::Number(number)) => format!(":{number}"),
+        Some(_) => {
+            return Err(Refused::bad_request(
+                "`version` is the number of a version, the name of an alias, or `$LATEST`",
+            ));
+        }
+    };
+    let machine: Vec<_> = execution_arn.split([':', '/']).take(7).collect();
+    let machine_arn = machine.join(":").replacen(":execution:", ":stateMachine:", 1);
+    members.insert("stateMachineArn".to_owned(), format!("{machine_arn}{qualifier}").into());
+    Ok(())
 }
 
 /// Turns the numbers of versions in the routes of an alias into ARNs. The operation takes the machine from these ARNs, so they must agree

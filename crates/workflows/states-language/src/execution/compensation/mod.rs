@@ -27,7 +27,7 @@ use super::event::Details;
 use super::fault::{DATA_LIMIT_EXCEEDED, Fault, RUNTIME};
 use super::operation::{Operation, Undo};
 use super::run::Run;
-use super::task::waits_for_token;
+use super::task::{has_token, waits_for_token};
 use super::verdict::{Callee, is_dead_end, may_be_final_answer, may_mean_other_arguments};
 use super::{End, Mutant, OperationState, Refusal, Status, TaskId, Verdict, Version};
 use crate::definition::{Resource, Retrier, Unknown};
@@ -212,7 +212,7 @@ impl Run<'_, '_> {
         };
         let (resource, arguments, mut timeouts) = match (purpose, &operation.sent, &operation.undo, compensate) {
             (Purpose::Resend, Some(sent), _, _) => {
-                let arguments = with_token(&sent.arguments, waits_for_token(&task.resource).then_some(sent.task));
+                let arguments = with_token(&sent.arguments, has_token(&task.resource).then_some(sent.task));
                 (
                     &task.resource,
                     arguments,
@@ -289,6 +289,7 @@ impl Run<'_, '_> {
             details = details.data("output", &text(&output));
         }
         self.emit(id, "TaskStateExited", details);
+        self.end_state_span(id, None);
         self.choose_next(id);
     }
 
@@ -359,11 +360,13 @@ impl Run<'_, '_> {
     fn park_after(&mut self, id: BranchId, fault: &Fault) {
         let (error, cause) = (fault.error.as_deref().unwrap_or("an error"), fault.cause.as_deref().unwrap_or(""));
         self.emit(id, "TaskStateAborted", Details::NONE);
+        self.end_state_span(id, Some(error));
         self.park(id, format!("'{}' failed with {error}: {cause:.1000}", self.execution.branch(id).state));
     }
 
     pub fn park(&mut self, id: BranchId, reason: String) {
-        self.execution.branch_mut(id).phase = Phase::Halted;
+        let phase = mem::replace(&mut self.execution.branch_mut(id).phase, Phase::Halted);
+        self.abort_spans(id, &phase);
         self.compensation().parked = Some(reason);
         // An operation that is being resolved stays unknown: it may yet turn out to be a pivot that is confirmed.
         if let Some((Purpose::Undo | Purpose::Ask, index)) = self.compensation().current {
@@ -376,7 +379,9 @@ impl Run<'_, '_> {
         if self.execution.is_parked() {
             return Ok(());
         }
-        if let Phase::Attempting(attempt) = mem::take(&mut self.execution.branch_mut(id).phase) {
+        let phase = mem::take(&mut self.execution.branch_mut(id).phase);
+        self.abort_spans(id, &phase);
+        if let Phase::Attempting(attempt) = phase {
             self.cancel(id, &attempt);
         }
         if self.compensation().current.is_some() {

@@ -57,10 +57,12 @@ impl Integration<'_> {
     pub(super) async fn invoke_api(&self) -> Result<Value, CallFailure> {
         let task: ApiTask = parameters(&self.invocation.parameters)?;
         let service = self.service.sdk;
-        let id = task.api_id(self.aws.client.region(service).unwrap_or_default())?;
+        let principal = aws::Principal::of(self.invocation);
+        let behalf = self.aws.behalf(&principal);
+        let id = task.api_id(self.aws.client.region(service, behalf).unwrap_or_default())?;
         let request = task.request(id)?;
-        let role = self.invocation.role_arn.as_deref();
-        let raw = Raw { service, request, within: API_TIMEOUT, bytes_max: DATA_BYTES_MAX, role, host_prefix: Some(id) };
+        let raw =
+            Raw { service, request, within: API_TIMEOUT, bytes_max: DATA_BYTES_MAX, behalf, host_prefix: Some(id) };
         let response = match task.auth_type {
             AuthType::NoAuth => self.aws.client.send_unsigned(raw).await,
             AuthType::IamRole | AuthType::ResourcePolicy => self.aws.client.send(raw).await,

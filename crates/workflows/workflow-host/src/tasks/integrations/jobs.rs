@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use quorate_aws::{Answer, Call, Error, Names};
+use quorate_aws::{Answer, Error};
 use quorate_states_language::execution::{CallFailure, JOB_PREFIX, UNSUPPORTED};
 use quorate_states_language::json;
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use super::table::{Job, Service};
-use super::{AwsTasks, Integration, dialect, failure};
+use super::{AwsTasks, Integration, Principal, dialect, failure, remote};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(20);
@@ -36,8 +36,8 @@ struct Handle {
     /// The parameters of the actions that describe the job and that stop it.
     identity: Value,
     stop: Option<Value>,
-    /// The role in the state's `Credentials`.
-    role_arn: Option<String>,
+    #[serde(flatten)]
+    principal: Principal,
 }
 
 /// A job that was submitted.
@@ -72,9 +72,9 @@ impl Integration<'_> {
         };
         let identity = fill(job.identity)?;
         let stop = job.stop.map(|(_, template)| fill(template)).transpose()?;
-        let role_arn = self.invocation.role_arn.clone();
+        let principal = Principal::of(self.invocation);
         let handle =
-            Handle { service: self.service.name.to_owned(), action: job.action.to_owned(), identity, stop, role_arn };
+            Handle { service: self.service.name.to_owned(), action: job.action.to_owned(), identity, stop, principal };
         Ok(format!("{JOB_PREFIX}{}", json!(handle)))
     }
 }
@@ -116,7 +116,9 @@ impl<'a> Submitted<'a> {
     fn new(aws: &'a AwsTasks, text: &str, author: Option<&'a str>) -> Result<Self, CallFailure> {
         let unknown = || CallFailure::unknown(UNSUPPORTED, format!("this node cannot follow {text}"));
         let handle: Handle = serde_json::from_str(text.trim_start_matches(JOB_PREFIX)).map_err(|_| unknown())?;
-        let service = Service::named(&handle.service).ok_or_else(unknown)?;
+        let service = Service::named(&handle.service)
+            .or(Some(&remote::STATES).filter(|it| it.name == handle.service))
+            .ok_or_else(unknown)?;
         let job = service.job(&handle.action).ok_or_else(unknown)?;
         Ok(Self { aws, author, service, job, handle })
     }
@@ -163,6 +165,9 @@ impl<'a> Submitted<'a> {
             None => answer.with_metadata(),
         };
         dialect::job_result(self.service.name, &self.handle.identity, &mut description);
+        if has_succeeded && self.job.action == remote::START_WITH_JSON {
+            remote::parse_data(&mut description);
+        }
         if has_succeeded && (self.service.name != "ecs" || dialect::has_exited_well(&description)) {
             Ok(Progress::Succeeded(description))
         } else {
@@ -176,21 +181,17 @@ impl<'a> Submitted<'a> {
             Err(failure) if failure.error == "Quorate.Unavailable" => return Err(Setback::Passing),
             Err(failure) => return Err(Setback::Refused(failure)),
         }
-        quorate_aws::unpack(self.service.sdk).await;
-        let Ok(operation) = quorate_aws::find(self.service.sdk, action) else {
-            unreachable!("a test checks the table")
-        };
-        let call =
-            Call { operation, parameters, names: Names::Pascal, token: None, role: self.handle.role_arn.as_deref() };
-        self.aws.client.call(call).await.map_err(|error| match &error {
-            Error::Unsent(_) | Error::Broken(_) => Setback::Passing,
-            // The operator replaces a temporary key that has expired.
-            Error::Refused(refusal)
-                if refusal.status >= 500 || refusal.is_throttling() || refusal.code.starts_with("ExpiredToken") =>
-            {
-                Setback::Passing
+        self.aws.call_for(&self.handle.principal, self.service.sdk, action, parameters).await.map_err(|error| {
+            match &error {
+                Error::Unsent(_) | Error::Broken(_) => Setback::Passing,
+                // The operator replaces a temporary key that has expired.
+                Error::Refused(refusal)
+                    if refusal.status >= 500 || refusal.is_throttling() || refusal.code.starts_with("ExpiredToken") =>
+                {
+                    Setback::Passing
+                }
+                _ => Setback::Refused(failure(self.service, error)),
             }
-            _ => Setback::Refused(failure(self.service, error)),
         })
     }
 }

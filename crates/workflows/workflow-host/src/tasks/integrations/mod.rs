@@ -6,6 +6,7 @@
 //! | `dialect` | where an integration differs from the API that it calls |
 //! | `jobs` | `.sync`: waits for a job, or stops it |
 //! | `bedrock`, `api_gateway` | the two integrations that pass a body through |
+//! | `remote` | `states:startExecution` for a state machine that stays on AWS |
 //! | `s3` | objects, for Bedrock and for map runs |
 //! | `reader`, `file`, `writer` | the `ItemReader` of a map run, each object that it reads, and the `ResultWriter` |
 //!
@@ -18,6 +19,7 @@ mod dialect;
 mod file;
 mod jobs;
 mod reader;
+pub(crate) mod remote;
 mod s3;
 pub(crate) mod table;
 mod writer;
@@ -32,7 +34,7 @@ use quorate_states_language::definition::Pattern;
 use quorate_states_language::execution::{CallFailure, Export, JOB_MEMBER, Reading, UNSUPPORTED};
 use serde_json::Value;
 
-use super::aws::{self, AwsTasks};
+use super::aws::{self, AwsTasks, Principal};
 pub(crate) use jobs::{await_job, stop_job};
 pub(super) use reader::OpenDatasets;
 use table::Service;
@@ -120,8 +122,8 @@ impl<'a> Integration<'a> {
         within: Duration,
         bytes_max: usize,
     ) -> Result<Response<Bytes>, Error> {
-        let role = self.invocation.role_arn.as_deref();
-        let raw = Raw { service, request, within, bytes_max, role, host_prefix: None };
+        let principal = Principal::of(self.invocation);
+        let raw = Raw { service, request, within, bytes_max, behalf: self.aws.behalf(&principal), host_prefix: None };
         let response = self.aws.client.send(raw).await?;
         if response.status().is_success() {
             Ok(response)

@@ -46,7 +46,7 @@ const OAUTH_ERRORS: [&str; 6] = [
 
 pub(super) struct Credentials {
     name: String,
-    origins: Origins,
+    pub origins: Origins,
     roles: Vec<String>,
     pub headers: HeaderMap,
     pub query: Map<String, Value>,

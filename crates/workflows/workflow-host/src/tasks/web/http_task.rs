@@ -28,12 +28,12 @@ use super::credentials::{self, Credentials};
 use super::form::{self, ArrayFormat};
 use super::secrets::Secrets;
 use super::text::{self, NoText};
-use super::{FORM, JSON, Web, invalid, json_or_text, request, set_idempotency_key};
+use super::{FORM, JSON, Web, identify, invalid, json_or_text, request};
 use crate::tasks::parameters;
 
 /// How long the server may take.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
-const SOCKET: &str = "States.Http.Socket";
+pub(super) const SOCKET: &str = "States.Http.Socket";
 /// The parameters that can name a connection. The first one counts.
 const CONNECTION_PARAMETERS: [&str; 2] = ["InvocationConfig", "Authentication"];
 
@@ -61,7 +61,7 @@ impl Web {
             None if self.allowed.contains(&endpoint) => {}
             None => return Err(CallFailure::new("States.Permissions", not_allowed(&task.api_endpoint))),
         }
-        let request = task.request(&endpoint, credentials, &invocation.operation_id)?;
+        let request = task.request(&endpoint, credentials, invocation)?;
         let mut secrets = credentials.map(|credentials| credentials.secrets.clone()).unwrap_or_default();
         let answer = match credentials {
             Some(credentials) => self.send_with_token(request, credentials, &mut secrets).await?,
@@ -95,7 +95,7 @@ impl Web {
     }
 
     /// Adds OAuth's token if the connection has one, also to `secrets`.
-    async fn send_with_token(
+    pub(super) async fn send_with_token(
         &self,
         request: Request<Bytes>,
         credentials: &Credentials,
@@ -123,14 +123,14 @@ impl HttpTask {
         &self,
         endpoint: &Uri,
         credentials: Option<&Credentials>,
-        operation_id: &str,
+        invocation: &Invocation,
     ) -> Result<Request<Bytes>, CallFailure> {
         let nothing = Map::new();
         let (query, members) = credentials.map_or((&nothing, &nothing), |given| (&given.query, &given.body));
         let uri = self.uri(endpoint, query)?;
         let (kind, body) = self.body(members)?;
         let mut request = request(self.method.to_ascii_uppercase().parse().map_err(invalid)?, uri, kind, body);
-        set_idempotency_key(&mut request, operation_id);
+        identify(&mut request, invocation);
         let headers = request.headers_mut();
         for (name, value) in self.headers.iter().flatten() {
             let name: HeaderName = name.parse().map_err(invalid)?;

@@ -12,7 +12,8 @@
 //! | names an error that all services have | `Lambda.AWSLambdaException` |
 //! | has only a status | the exception that Lambda has for that status |
 //!
-//! A function sees no header of its request, so it gets the operation id in its client context, as `custom.operationId`.
+//! A function sees no header of its request, so it gets the operation id in its client context, as `custom.operationId`. Its trace
+//! is there as `custom.traceparent`.
 //!
 //! Source: Invoke in the API reference of AWS Lambda, and "Invoke an AWS Lambda function with Step Functions".
 
@@ -32,8 +33,8 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::client::DATA_LIMIT_EXCEEDED;
-use super::{JSON, Web, invalid, json_or_text, request, set_idempotency_key};
-use crate::tasks::aws::{self, AwsTasks};
+use super::{JSON, Web, identify, invalid, json_or_text, request};
+use crate::tasks::aws::{self, AwsTasks, Principal};
 use crate::tasks::parameters;
 
 /// How long a function may take.
@@ -148,12 +149,13 @@ impl Web {
         aws.permit(SERVICE, invocation.author.as_deref()).await?;
         // The whole ARN is sent, since its account says which function is meant.
         let request = task.request("", &task.function_name, event, invocation)?;
+        let principal = Principal::of(invocation);
         let raw = Raw {
             service: SERVICE,
             request,
             within: FUNCTION_TIMEOUT,
             bytes_max: DATA_BYTES_MAX,
-            role: invocation.role_arn.as_deref(),
+            behalf: aws.behalf(&principal),
             host_prefix: None,
         };
         aws.client.send(raw).await.map_err(|error| aws::failure("Lambda", error))
@@ -173,13 +175,16 @@ impl LambdaTask {
     }
 
     /// `None` if the task's own context has no room for the id, or no object in which to put it.
-    fn context_with(&self, operation_id: &str) -> Option<String> {
+    fn context_with(&self, invocation: &Invocation) -> Option<String> {
         let mut context: Map<String, Value> = match &self.client_context {
             Some(own) => serde_json::from_slice(&BASE64_STANDARD.decode(own).ok()?).ok()?,
             None => Map::new(),
         };
         let custom = context.entry("custom").or_insert_with(|| Map::new().into()).as_object_mut()?;
-        custom.entry("operationId").or_insert_with(|| operation_id.into());
+        custom.entry("operationId").or_insert_with(|| invocation.operation_id.as_str().into());
+        if let Some(trace_parent) = &invocation.trace_parent {
+            custom.entry("traceparent").or_insert_with(|| trace_parent.as_str().into());
+        }
         Some(BASE64_STANDARD.encode(json::text(&context.into()))).filter(|text| text.len() <= CONTEXT_BYTES_MAX)
     }
 
@@ -195,8 +200,8 @@ impl LambdaTask {
             url = format!("{url}?Qualifier={}", encode(qualifier.as_bytes()));
         }
         let mut request = request(Method::POST, url.parse().map_err(invalid)?, JSON, event);
-        set_idempotency_key(&mut request, &invocation.operation_id);
-        let context = self.context_with(&invocation.operation_id).or_else(|| self.client_context.clone());
+        identify(&mut request, invocation);
+        let context = self.context_with(invocation).or_else(|| self.client_context.clone());
         let headers = [
             ("x-amz-invocation-type", &self.invocation_type),
             ("x-amz-client-context", &context),

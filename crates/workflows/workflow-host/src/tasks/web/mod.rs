@@ -8,6 +8,7 @@
 //! | `lambda` | `lambda:invoke`, and a function's ARN as the resource |
 //! | `http_task`, `form`, `text` | `http:invoke`, its queries and forms, and how its answers are read |
 //! | `credentials`, `secrets` | `[workflows.connections]`, and how their values stay out of answers |
+//! | `webhook` | posts a status event |
 //! | `origins`, `client` | where a request may go, and how it gets there |
 
 mod client;
@@ -18,12 +19,14 @@ mod lambda;
 mod origins;
 mod secrets;
 mod text;
+mod webhook;
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, USER_AGENT};
 use http::{HeaderValue, Method, Request, Uri};
+use quorate_herd::Invocation;
 use quorate_node::config::WorkflowsConfig;
 use quorate_sigv4::encode;
 use quorate_states_language::execution::CallFailure;
@@ -75,7 +78,11 @@ fn request(method: Method, uri: Uri, kind: &'static str, body: String) -> Reques
     request
 }
 
-fn set_idempotency_key(request: &mut Request<Bytes>, operation_id: &str) {
+/// Tells the receiver the operation and the trace.
+fn identify(request: &mut Request<Bytes>, Invocation { operation_id, trace_parent, .. }: &Invocation) {
+    if let Some(trace_parent) = trace_parent.as_ref().and_then(|text| text.parse().ok()) {
+        request.headers_mut().insert("traceparent", trace_parent);
+    }
     let is_plain = operation_id.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'%');
     let key = if is_plain { operation_id.to_owned() } else { encode(operation_id.as_bytes()) };
     request.headers_mut().insert("idempotency-key", key.parse().expect("it is visible ASCII"));
