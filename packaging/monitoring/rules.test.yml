@@ -72,6 +72,19 @@ tests:
           - { labels: '{alertname="QuorateQueueWithoutWorker", activity="never"}', value: 1 }
   - interval: 1m
     input_series:
+      - { series: 'quorate_workflow_triggers_failing{job="quorate", instance="a"}', values: 0+0x20 }
+      - { series: 'quorate_workflow_triggers_failing{job="quorate", instance="b"}', values: 1+0x20 }
+      - { series: 'quorate_workflow_notices_total{job="quorate", audience="bus", outcome="delivered"}', values: 0+5x20 }
+      - { series: 'quorate_workflow_notices_total{job="quorate", audience="bus", outcome="failed"}', values: 0 3+0x19 }
+      - { series: 'quorate_workflow_notices_total{job="quorate", audience="webhook", outcome="failed"}', values: 0+5x20 }
+    promql_expr_test:
+      - expr: count by (alertname, audience) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="QuorateTriggerFailing"}', value: 1 }
+          - { labels: '{alertname="QuorateNoticesUndelivered", audience="webhook"}', value: 1 }
+  - interval: 1m
+    input_series:
       - { series: 'quorate_keyspace_copies_missing{job="quorate", keyspace="good"}', values: 0+0x10 }
       - { series: 'quorate_keyspace_copies_missing{job="quorate", keyspace="bad"}', values: 2+0x10 }
       - { series: 'quorate_keyspace_copies_missing{job="quorate", keyspace="chain"}', values: 1+0x10 }

@@ -134,6 +134,18 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Tasks of the activity {{ $labels.activity }} have waited for {{ $value | humanizeDuration }}, and no worker asks for one. Start a worker in the region {{ $labels.region }}."
+      - alert: QuorateTriggerFailing
+        expr: max by (job) (quorate_workflow_triggers_failing{job=~"quorate.*"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} triggers start no execution. `quorate workflow trigger list MACHINE` and the log say why."
+      - alert: QuorateNoticesUndelivered
+        expr: sum by (job, audience) (increase(quorate_workflow_notices_total{job=~"quorate.*", outcome!="delivered"}[5m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Status events or spans do not reach the {{ $labels.audience }}. The log says why."
       - alert: QuorateCompensationParked
         expr: max by (job) (quorate_workflow_executions_parked{job=~"quorate.*"}) > 0
         for: 1m

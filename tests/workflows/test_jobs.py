@@ -160,3 +160,11 @@ def test_an_api_is_called_at_the_configured_endpoint_and_signed_only_on_request(
     for wrong in ({"ApiEndpoint": aws.url}, {"Headers": {"Host": ["other"]}}, {"Path": "../other"}):
         assert invoke(**wrong)["error"] == "States.Runtime"
     assert len(aws.received) == 3
+
+
+def test_a_job_can_end_its_task_with_the_token(api, aws):
+    aws.play({SUBMIT: [{"jobId": "j-1", "jobName": "n"}], DESCRIBE: [batch_job("RUNNING")], TERMINATE: [{}]})
+    execution = begin(api, {**BATCH, "Parameters": {**BATCH["Parameters"], "Parameters": {"token.$": "$$.Task.Token"}}})
+    until("the job is polled", lambda: aws.bodies(DESCRIBE))
+    api.call("SendTaskSuccess", taskToken=aws.bodies(SUBMIT)[0]["parameters"]["token"], output='"early"')
+    assert api.ended(execution)["output"] == '"early"'

@@ -92,6 +92,7 @@ export type AssignedTask = {
   taskToken: string;
   input: string;
   operationId: string;
+  traceParent?: string;
   redelivered: boolean;
 };
 
@@ -175,6 +176,9 @@ export type BatchStart = {
   machine?: string;
   name?: string;
   input?: WorkflowDocument;
+  priority?: number;
+  labels?: Record<string, unknown>;
+  signals?: Array<Signal>;
 };
 
 export type BodyLimit = string | Int | boolean;
@@ -289,6 +293,11 @@ export type ChainRow = {
   own: OwnRow;
 };
 
+export type ChangedMachine = {
+  definition: WorkflowDocument;
+  roleArn?: string;
+};
+
 export type ClaimRow = {
   lease: string;
   fence: Int;
@@ -396,6 +405,21 @@ export type Decided = {
 };
 
 export type DefaultKeyspace = "chain" | "consensus";
+
+export type DefinitionTest = {
+  definition: WorkflowDocument;
+  input?: WorkflowDocument;
+  mocks?: WorkflowDocument;
+};
+
+export type DefinitionTestResult = {
+  status: "RUNNING" | "SUCCEEDED" | "FAILED" | "TIMED_OUT" | "ABORTED";
+  output?: string;
+  error?: string;
+  cause?: string;
+  obstacle?: string;
+  graph: Graph;
+};
 
 export type DefinitionToValidate = {
   definition: WorkflowDocument;
@@ -525,6 +549,12 @@ export type Execution = {
   testCase?: string;
   redriveStatus?: "REDRIVABLE" | "NOT_REDRIVABLE" | "REDRIVABLE_BY_MAP_RUN";
   redriveStatusReason?: string;
+  labels?: Record<string, string>;
+  priority?: number;
+  waitsForLimit?: boolean;
+  waits?: Array<WaitingTask>;
+  unreadSignals?: Array<string>;
+  traceId?: string;
   traceHeader?: string;
   inputDetails?: Record<string, unknown>;
   outputDetails?: Record<string, unknown>;
@@ -558,6 +588,8 @@ export type ExecutionSummary = {
   stateMachineAliasArn?: string;
   redriveCount?: number;
   redriveDate?: WorkflowDate;
+  error?: string;
+  labels?: Record<string, string>;
   stuck?: Stuck;
   compensation?: Compensation;
 };
@@ -1094,6 +1126,9 @@ export type NewDefinition = {
 export type NewExecution = {
   name?: string;
   input?: WorkflowDocument;
+  priority?: number;
+  labels?: Record<string, unknown>;
+  signals?: Array<Signal>;
 };
 
 export type NewHead = {
@@ -1138,6 +1173,9 @@ export type NewRole = {
 export type NewSchedule = {
   cron?: string;
   everySeconds?: number;
+  timeZone?: string;
+  overlap?: "ALLOW" | "SKIP" | "REPLACE";
+  paused?: boolean;
   input?: WorkflowDocument;
 };
 
@@ -1149,6 +1187,12 @@ export type NewTicket = {
 export type NewTrace = {
   duration?: string;
   until?: Awaited;
+};
+
+export type NewTrigger = {
+  prefix?: string;
+  queueUrl?: string;
+  paused?: boolean;
 };
 
 export type NewUser = {
@@ -1380,11 +1424,13 @@ export type Redirect = string | {
 
 export type Redrive = {
   clientToken?: string;
+  version?: string | number;
 };
 
 export type RedriveBatch = {
   executions: Array<string>;
   clientToken?: string;
+  version?: string | number;
 };
 
 export type Redriven = {
@@ -1508,6 +1554,10 @@ export type Sample = {
 export type ScheduleList = {
   schedules: Array<ScheduleRow>;
   unanswered: Array<SilentNode>;
+};
+
+export type SchedulePause = {
+  paused: boolean;
 };
 
 export type ScheduleRow = {
@@ -1697,6 +1747,16 @@ export type Sighting = {
   decided_by: string | null;
   revision: Int | null;
   since_ms: number | null;
+};
+
+export type Signal = {
+  name: string;
+  payload?: WorkflowDocument;
+  id?: string;
+};
+
+export type Signalled = {
+  repeated: boolean;
 };
 
 export type SilentNode = {
@@ -2074,6 +2134,12 @@ export type VotersRow = {
   leader: number | null;
 };
 
+export type WaitingTask = {
+  state: string;
+  signal?: string;
+  taskToken?: string;
+};
+
 export type Way = {
   client: string;
   sightings: Array<Seen>;
@@ -2100,12 +2166,38 @@ export type WorkflowDate = number;
 
 export type WorkflowDocument = string | Record<string, unknown> | Array<unknown>;
 
+export type WorkflowLimit = {
+  concurrency?: number;
+  rate?: number;
+  periodSeconds?: number;
+  key?: string;
+  keyConcurrency?: number;
+  keyRate?: number;
+};
+
+export type WorkflowPolicy = {
+  limit?: WorkflowLimit;
+  waiting: number;
+  running: number;
+  retention?: WorkflowRetention;
+};
+
+export type WorkflowRetention = {
+  succeededSeconds?: number;
+  failedSeconds?: number;
+  timedOutSeconds?: number;
+  abortedSeconds?: number;
+};
+
 export type WorkflowSchedule = {
   name: string;
   stateMachineArn: string;
   input: string;
   cron?: string;
   everySeconds?: number;
+  timeZone?: string;
+  overlap?: "SKIP" | "REPLACE";
+  paused?: boolean;
   nextDate?: WorkflowDate;
 };
 
@@ -2123,6 +2215,20 @@ export type WorkflowShard = {
 export type WorkflowShards = {
   shards: Array<WorkflowShard>;
   spare_nodes: Array<number>;
+};
+
+export type WorkflowTrigger = {
+  name: string;
+  stateMachineArn: string;
+  prefix?: string;
+  queueUrl?: string;
+  paused: boolean;
+  problem?: string;
+  gap?: string;
+};
+
+export type WorkflowTriggers = {
+  triggers: Array<WorkflowTrigger>;
 };
 
 export type Written = {
