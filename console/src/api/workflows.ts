@@ -24,9 +24,21 @@ export interface Machine {
   type: string;
   creationDate: number;
   definition?: string;
+  revisionId?: string;
+  description?: string;
 }
 
+export type HistoryEvent = {
+  id: number;
+  previousEventId?: number;
+  timestamp: number;
+  type: string;
+};
+
 export type Schedule = api.WorkflowSchedule;
+export type Trigger = api.WorkflowTrigger;
+export type Policy = api.WorkflowPolicy;
+export type Wait = api.WaitingTask;
 export type Box = api.GraphBox;
 /** In the format `json`. */
 export type Graph = api.Graph & Required<Pick<api.Graph, "width" | "height" | "boxes" | "edges">>;
@@ -60,6 +72,9 @@ export const short = (arn: string) => arn.replace(HOME, (home, id) => (id === ac
 
 /** The name that grants go by, of a machine, an execution or a map run. */
 export const grantName = (name: string) => name.replace(/^arn:([^:]*:){5}/, "").split(/[:/]/)[0] ?? "";
+
+/** The number of a version, or the name of an alias, from its ARN. */
+export const qualifier = (arn?: string) => arn?.split(":").at(-1);
 
 /** A path of the API. Empty parameters are left out. */
 export function path(parts: string[], parameters: Record<string, string | undefined> = {}): string {

@@ -18,6 +18,8 @@ interface Props {
   series: Series[];
   /** The figure is the sum of the nodes' values, or the highest of them. */
   figure: "sum" | "highest";
+  /** What is shown while the user points at nothing. By default the last figure. */
+  overall?: number;
   /** Where something went wrong, as indexes of values. They may have a fraction. */
   marks: number[];
   /** The index of the values that the user points at. */
@@ -30,7 +32,7 @@ export function hue(node: number): string {
   return `hue-${(node - 1) % HUE_COUNT}`;
 }
 
-export function Chart({ title, format, series, figure, marks, pointed, onPoint }: Props) {
+export function Chart({ title, format, series, figure, overall, marks, pointed, onPoint }: Props) {
   const last = (series[0]?.values.length ?? 2) - 1;
   const combined = (some: Series[]) =>
     Array.from({ length: last + 1 }, (_, at) => {
@@ -41,7 +43,7 @@ export function Chart({ title, format, series, figure, marks, pointed, onPoint }
   const figures = combined(series);
   const peak = Math.max(...figures.map((value) => value ?? 0));
   const y = (value = 0) => (HEIGHT - 1 - (value / (peak || 1)) * (HEIGHT - MARGIN)).toFixed(1);
-  const shown = figures[pointed ?? last];
+  const shown = pointed === undefined ? (overall ?? figures[last]) : figures[pointed];
   const [number, unit] = shown === undefined ? ["–"] : format(shown).split(" ");
 
   const point = (event: PointerEvent) => {

@@ -1,6 +1,6 @@
-// One execution: its graph, the data of the chosen state in each iteration, and its history.
+// One execution: what it waits for, its graph, and the data of the chosen state in each iteration.
 
-import { useRef, useState } from "preact/hooks";
+import { useRef } from "preact/hooks";
 import type { User } from "../../api/user";
 import {
   type Activity,
@@ -12,20 +12,25 @@ import {
   load,
   type Paged,
   path,
+  qualifier,
   type Surveyed,
   short,
   type Visit,
 } from "../../api/workflows";
 import { count } from "../../format";
-import { Card, Empty, Facts, Loaded, Notice, Table } from "../../parts/basics";
+import { Card, Empty, Facts, Loaded, Notice } from "../../parts/basics";
 import { Pager, usePages } from "../../parts/pager";
 import { usePoll } from "../../poll";
 import { refine } from "../../route";
 import type { Query } from "./executions";
 import { Picture } from "./graph";
-import { neglect } from "./machines";
-import { Actions, here, Status, statusOf, Texts, time, took } from "./parts";
+import { History } from "./history";
+import { Actions, Deletion, here, Labels, Status, statusOf, Texts, time, took } from "./parts";
+import { neglect } from "./queues";
+import { Start } from "./start";
 import { Call } from "./tasks";
+import { Timeline } from "./timeline";
+import { Signal, Waits } from "./waits";
 
 /** Of how many active tasks the queues are looked at. */
 const QUEUES_MAX = 4;
@@ -65,6 +70,7 @@ function Found({
   last.current = polled.value ?? last.current;
   const boxes = last.current?.boxes ?? [];
   const calls = boxes.find((box) => box.state === state)?.calls;
+  const reached = boxes.flatMap((box) => (box.mark && box.state) || []);
   const machine = short(execution.stateMachineArn);
   const isRedrivable = status === "parked" || (execution.stopDate && execution.redriveStatus === "REDRIVABLE");
   const pickers = boxes
@@ -78,7 +84,24 @@ function Found({
           <Status of={status} />
         </h2>
         <Actions user={user} all={[execution]} redrivable={isRedrivable ? [execution] : []} />
+        {status === "running" && <Signal user={user} execution={execution} verb="Signal" />}
+        {!mapRunArn && <Start user={user} machine={machine} like={execution} />}
+        {!mapRunArn && execution.stopDate && (
+          <Deletion
+            what="execution"
+            parts={["executions", short(name)]}
+            lacks={user.lacksGrant("workflow", grantName(name))}
+            leadsTo={here({ machine })}
+          >
+            Its input, output and history are gone, and it cannot be redriven.
+          </Deletion>
+        )}
       </div>
+      {execution.waitsForLimit && (
+        <Notice tone="info">
+          <b>It waits for its turn</b> under the limit of its state machine, or of an activity.
+        </Notice>
+      )}
       {execution.testCase !== undefined && (
         <Notice tone="warning">
           <b>This execution is mocked.</b> The tasks that the test case <code>{execution.testCase}</code> names get
@@ -103,6 +126,7 @@ function Found({
         .map((arn) => (
           <Workers key={arn} arn={arn} />
         ))}
+      <Waits user={user} execution={execution} />
       <div class="sides">
         <Card title="Graph" tools={pickers}>
           <Loaded from={{ ...polled, value: last.current }}>
@@ -125,6 +149,9 @@ function Found({
               of={{
                 Started: time(execution.startDate),
                 Took: took(execution),
+                Version: qualifier(execution.stateMachineVersionArn),
+                Alias: qualifier(execution.stateMachineAliasArn),
+                Priority: execution.priority,
                 Redrives: redriveCount || undefined,
                 Undone:
                   compensation && compensation.status !== "NONE"
@@ -132,10 +159,22 @@ function Found({
                     : undefined,
               }}
             />
+            <div class="long-facts">
+              <Facts
+                of={{
+                  Labels: execution.labels && <Labels of={execution} />,
+                  "Unread signals": execution.unreadSignals?.join(", "),
+                  Trace: execution.traceId && <code>{execution.traceId}</code>,
+                }}
+              />
+            </div>
             <Texts {...execution} />
           </Card>
         </div>
       </div>
+      {reached.length > 0 && (
+        <Timeline execution={execution} states={reached} pauseMs={pauseMs} query={{ state, map, iteration }} />
+      )}
       <History name={name} pauseMs={pauseMs} />
     </>
   );
@@ -211,46 +250,6 @@ function Visits({ name, pauseMs, query, calls }: Subject & { query: Query; calls
             {visits.length > 0 ? visits.map(item) : <Empty title="It was not reached" />}
             <Pager pages={pages} next={next} />
           </div>
-        )}
-      </Loaded>
-    </Card>
-  );
-}
-
-function History({ name, pauseMs }: Subject) {
-  type Event = { id: number; timestamp: number; type: string };
-  const [isReversed, setReversed] = useState(false);
-  const pages = usePages(
-    path(["executions", name, "history"], { reverse: `${isReversed}`, data: "false", limit: "50" }),
-  );
-  const polled = usePoll(pages.path, pauseMs, (signal) => load<Paged<"events", Event>>(pages.path, signal));
-  const detail = (event: Event) => {
-    const details = Object.values<unknown>(event).find((member) => typeof member === "object") as Query | undefined;
-    const parts = ["name", "index", "resource", "workerName", "error", "cause"].map((key) => details?.[key]);
-    return parts.flatMap((part) => (part === undefined ? [] : short(`${part}`))).join(" · ");
-  };
-  const order = (
-    <button type="button" onClick={() => setReversed(!isReversed)}>
-      Show {isReversed ? "oldest" : "newest"} first
-    </button>
-  );
-  return (
-    <Card title="History" tools={order}>
-      <Loaded from={polled}>
-        {({ events, next }) => (
-          <>
-            <Table label="events" columns={["Event", "Time", "Type", "Detail"]}>
-              {events.map((event) => (
-                <tr key={event.id} class="event">
-                  <td class="quiet">{event.id}</td>
-                  <td class="quiet">{time(event.timestamp)}</td>
-                  <td>{event.type}</td>
-                  <td class="cut">{detail(event)}</td>
-                </tr>
-              ))}
-            </Table>
-            <Pager pages={pages} next={next} />
-          </>
         )}
       </Loaded>
     </Card>

@@ -10,7 +10,7 @@ import { Pager, usePages } from "../../parts/pager";
 import { usePoll } from "../../poll";
 import { refine } from "../../route";
 import { MapRun } from "./map-run";
-import { Actions, here, Status, statusOf, time, tone, took } from "./parts";
+import { Actions, here, Labels, Status, statusOf, time, tone, took } from "./parts";
 
 export type Query = Record<string, string | undefined>;
 
@@ -31,13 +31,15 @@ const AGES: [string, string][] = [
 const MATCHES = { name_prefix: "Name begins with", name_exact: "Name is", name: "Name contains" };
 
 export function Executions({ user, query }: { user: User; query: Query }) {
-  const { view, machine, map_run, since, status } = query;
+  const { view, machine, map_run, since, status, error } = query;
   const matches = Object.keys(MATCHES);
   const match = matches.find((its) => query[its]) ?? matches.find((its) => its === query.match) ?? "name_prefix";
   const name = query[match];
   // The field holds a local time.
   const until = query.until && new Date(query.until).toJSON();
-  const filter = { machine, map_run, [match]: name, since, until };
+  // The node refuses a label that is still being typed.
+  const label = query.label?.match(/^[^=]+=.+/)?.[0];
+  const filter = { machine, map_run, [match]: name, since, until, error, label };
   const pages = usePages(path(["executions"], { ...filter, status, limit: `${PAGE_ROWS}` }));
   const polled = usePoll(
     pages.path,
@@ -78,10 +80,16 @@ export function Executions({ user, query }: { user: User; query: Query }) {
         <th scope="row" class={map_run ? "wraps" : "cut"}>
           <input type="checkbox" aria-label={`Select ${one.name}`} checked={all.includes(one)} onChange={toggle} />
           <a href={here({ execution: short(one.executionArn) })}>{one.name}</a>
+          <Labels of={one} />
         </th>
         {!hasOneMachine && <td>{owner.includes("/") ? owner : <a href={here({ machine: owner })}>{owner}</a>}</td>}
         <td class={concern && "wraps"}>
           {concern ? (one.stuck ?? one.compensation)?.reason : <Status of={statusOf(one)} />}
+          {!concern && one.error && (
+            <a class="error-name" title={one.error} href={here({ ...query, error: one.error })}>
+              {one.error}
+            </a>
+          )}
         </td>
         <td class="number">{time(one.startDate)}</td>
         <td class="number">{took(one)}</td>
@@ -108,7 +116,7 @@ export function Executions({ user, query }: { user: User; query: Query }) {
         <>
           {map_run && <MapRun arn={map_run} />}
           <Counts of={path(["executions", "count"], filter)} status={status} />
-          <div class="toolbar">
+          <div class="toolbar search">
             <select
               aria-label="Match"
               value={match}
@@ -121,6 +129,8 @@ export function Executions({ user, query }: { user: User; query: Query }) {
               ))}
             </select>
             <TextFilter name={match} label="Name" />
+            <TextFilter name="error" label="Error" hint="Error is" />
+            <TextFilter name="label" label="Label" hint="label=value" />
             <ChoiceFilter name="since" label="Started" options={AGES} />
             <label class="until quiet">
               until
@@ -131,6 +141,7 @@ export function Executions({ user, query }: { user: User; query: Query }) {
               />
             </label>
           </div>
+          {query.label && !label && <p class="quiet">A label narrows the list once it has the form label=value.</p>}
         </>
       )}
       <Card title={map_run ? "Children of the map run" : "Executions"} tools={tools}>
@@ -143,7 +154,7 @@ export function Executions({ user, query }: { user: User; query: Query }) {
                 </Table>
               ) : concern ? (
                 <Empty title={concern.none} />
-              ) : name || since || until || status ? (
+              ) : name || since || until || status || error || label ? (
                 <Empty title="No execution matches">{next && "Older ones are on the next page."}</Empty>
               ) : (
                 <Empty title="There is no execution" command={`quorate workflow start ${machine ?? "MACHINE"}`}>

@@ -6,7 +6,7 @@ import { tone } from "./parts";
 /** A wide graph shrinks to this share of its size, and then scrolls. */
 const SCALE_MIN = 0.7;
 /** So that colour is not the only sign of a mark. */
-const SIGNS: Record<string, string> = {
+export const SIGNS: Record<string, string> = {
   active: "▸",
   parked: "!",
   compensated: "↺",

@@ -11,10 +11,12 @@ import { refresh, usePoll } from "../../poll";
 import { route } from "../../route";
 import { useStore } from "../../store";
 import { Commits } from "./commits";
+import { EditedMachine, NewMachine } from "./editor";
 import { OneExecution } from "./execution";
 import { Executions } from "./executions";
-import { Machines, OneMachine, Queues } from "./machines";
+import { Machines, OneMachine } from "./machines";
 import { here } from "./parts";
+import { Queues } from "./queues";
 import { Shards } from "./shards";
 
 const VIEWS = {
@@ -25,6 +27,7 @@ const VIEWS = {
   stuck: "Stuck",
   commits: "Commits in doubt",
   shards: "Shards",
+  editor: "New machine",
 };
 
 export function WorkflowsPage({ user }: { user: User }) {
@@ -59,15 +62,22 @@ export function WorkflowsPage({ user }: { user: User }) {
   const content = () => {
     const name = grantName(execution ?? map_run ?? machine ?? "");
     if (view === "queues" && !name)
-      return user.mayList("activity") ? <Queues /> : <Denied what="queues" grant="see activity '*'" />;
+      return user.mayList("activity") ? (
+        <Queues user={user} chosen={query.activity} />
+      ) : (
+        <Denied what="queues" grant="see activity '*'" />
+      );
     if (view === "commits" && !name) {
       return isRoot ? <Commits from={commits} /> : <Empty title="You need the role root to see commits in doubt" />;
     }
     if (view === "shards" && !name)
       return user.mayList("keyspace") ? <Shards user={user} /> : <Denied what="shards" grant="see keyspace '*'" />;
+    if (view === "editor" && !name) return <NewMachine user={user} />;
     if (!seesAll && !name) return <Denied what="all state machines" grant="see workflow '*'" />;
     if (name && user.lacksGrant("workflow", name, "see")) return <Denied what={name} grant={`see workflow ${name}`} />;
     if (execution) return <OneExecution key={execution} user={user} name={execution} query={query} />;
+    if (view === "editor" && machine)
+      return <EditedMachine key={`${machine}:${query.version}`} user={user} name={machine} version={query.version} />;
     if (view === "machines" && !machine) return <Machines />;
     const isConcern = view === "parked" || view === "stuck";
     if (machine && !isConcern) return <OneMachine key={machine} user={user} name={machine} query={query} />;

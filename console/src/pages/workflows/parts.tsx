@@ -8,6 +8,16 @@ import { clock, count, duration } from "../../format";
 import { Action } from "../../parts/action";
 import { Badge, type Tone } from "../../parts/basics";
 import { link } from "../../route";
+import { Field, filled } from "./fields";
+
+/** How often a page loads what only a person changes. */
+export const SETTINGS_PAUSE_MS = 5000;
+
+/** What a card on the page of a machine is given. `lacks` is the right to change that machine, if the user does not have it. */
+export interface OfMachine {
+  machine: string;
+  lacks?: string;
+}
 
 const TONES: Record<string, Tone> = {
   active: "info",
@@ -70,26 +80,49 @@ export function Texts({ input, output, error, cause, children }: Outcome & { chi
   );
 }
 
-export function Field({ label, ...input }: { label: string; name: string; required?: boolean; placeholder?: string }) {
+/** Each label leads to the executions of this machine that have it. */
+export function Labels({ of: { labels = {}, stateMachineArn, mapRunArn } }: { of: Summary }) {
+  const within = mapRunArn ? { map_run: mapRunArn } : { machine: short(stateMachineArn) };
+  const all = Object.entries(labels).map(([name, value]) => `${name}=${value}`);
+  if (all.length === 0) return null;
   return (
-    <label>
-      {label}
-      <input autocomplete="off" {...input} />
-    </label>
+    <span class="labels">
+      {all.map((label) => (
+        <a key={label} class="badge plain" href={here({ ...within, label })}>
+          {label}
+        </a>
+      ))}
+    </span>
   );
 }
 
-export function InputField() {
-  return (
-    <label>
-      Input, as JSON
-      <textarea name="input" rows={6} spellcheck={false} placeholder="{}" />
-    </label>
-  );
+export function Entries({ rows }: { rows: ComponentChildren[] }) {
+  return rows.length > 0 ? <ul class="rows items">{rows}</ul> : <p class="loading">None.</p>;
 }
 
-/** The fields that are filled in. */
-export const filled = (fields: FormData) => Object.fromEntries([...fields].filter(([, value]) => value));
+interface DeletionProps {
+  what: string;
+  /** Its path, which ends with its name. */
+  parts: string[];
+  lacks?: string;
+  /** The page to show afterwards. */
+  leadsTo?: string;
+  children: ComponentChildren;
+}
+
+export function Deletion({ what, parts, lacks, leadsTo, children }: DeletionProps) {
+  const name = parts.at(-1);
+  const remove = async () => {
+    await change("DELETE", parts);
+    if (leadsTo) location.hash = leadsTo;
+    return `Deleted ${name}.`;
+  };
+  return (
+    <Action verb="Delete" title={`Delete the ${what} ${name}?`} tone="danger" lacks={lacks} perform={remove}>
+      <p>{children}</p>
+    </Action>
+  );
+}
 
 /** The actions that fit any of these executions. `redrivable` are those that a redrive would take. */
 export function Actions(props: { user: User; all: Summary[]; redrivable: Summary[]; onDone?: () => void }) {
@@ -123,6 +156,11 @@ export function Actions(props: { user: User; all: Summary[]; redrivable: Summary
           <p>
             An execution goes on at the step that failed, and a parked compensation tries again. Remove the cause first.
           </p>
+          <Field label="Under the version" name="version" placeholder="the same as before" />
+          <small>
+            A number, an alias, or <code>$LATEST</code> for the current definition. The states that have run must fit
+            it.
+          </small>
         </Action>
       )}
       {running.length > 0 && (
