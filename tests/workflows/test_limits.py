@@ -88,6 +88,16 @@ def test_a_busy_key_holds_up_no_other_and_without_the_limit_all_pass(api, cluste
     assert [claim(api, "keyed")[0]["customer"] for _ in range(2)] == ["a", "a"]
 
 
+def test_a_key_that_is_added_later_counts_for_those_that_wait(api, cluster):
+    machine = api.create("tamed", sequence(task("tamed")), "tamed")
+    limit(cluster, "tamed", "--concurrency", 0)
+    for number, customer in enumerate("aaabc"):
+        api.begin(machine, str(number), {"customer": customer})
+    limit(cluster, "tamed", "--key", "$.customer", "--key-concurrency", 1)
+    assert sorted(claim(api, "tamed")[0]["customer"] for _ in range(3)) == ["a", "b", "c"]
+    load_is(cluster, "workflows/tamed", 3, 2)
+
+
 def test_the_limit_of_an_activity_holds_for_all_machines_while_each_node_is_killed(api, cluster):
     machines = [api.create(name, sequence(task("scarce"), task("scarce")), "scarce") for name in ("one", "other")]
     limit(cluster, "--activity", "scarce", "--concurrency", 3)
@@ -116,7 +126,7 @@ def test_no_period_has_more_starts_than_the_rate(api, cluster):
 
 def test_a_wrong_limit_says_what_is_wrong(api):
     machine = api.create("wrong", sequence({"Type": "Pass"}))
-    for wrong in ({"keyConcurrency": 1}, {"key": "customer", "keyConcurrency": 1}, {"rate": 0}, {"concurrency": -1}):
+    for wrong in ({"keyConcurrency": 1}, {"key": "customer", "keyConcurrency": 1}, {"concurrency": -1}):
         with pytest.raises(RefusedError, match="ValidationException"):
             api.call("Quorate.PutLimit", resourceArn=machine, **wrong)
 

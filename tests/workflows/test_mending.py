@@ -55,16 +55,17 @@ def test_a_redrive_goes_on_under_a_newer_version_only_if_its_states_fit(api, clu
 
 def test_a_parked_undo_is_mended_by_a_newer_definition(api, cluster):
     def saga(undo):
-        step = task("quorate:txn", Parameters={"Then": [{"Put": {"Key": "booked", "Value": "1"}}]})
-        return sequence({**step, "Compensate": {"Resource": step["Resource"], "Parameters": undo}}, {"Type": "Fail"})
+        return sequence({"Type": "Pass"}, task("book", Compensate={"Resource": task(undo)["Resource"], "Retry": [never]}), {"Type": "Fail"})
 
-    machine = api.create("parked", saga({"Then.$": "$.missing"}))
+    never, undone = {"ErrorEquals": ["States.ALL"], "MaxAttempts": 0}, []
+    machine = api.create("parked", saga("broken"), "book", "broken", "cancel")
+    for activity, do in (("book", lambda *_: {}), ("broken", lambda *_: {}["Bug"]), ("cancel", lambda operation, _: undone.append(operation))):
+        api.work(activity, do)
     execution = api.begin(machine, "run")
     until("it parks", lambda: names(cluster, "machine=parked&status=parked"))
-    update(api, machine, saga({"Then": [{"Put": {"Key": "booked", "Value": "undone"}}]}))
+    update(api, machine, saga("cancel"))
     cluster.quorate("workflow", "redrive", "parked:run", "--latest")
-    api.ended(execution)
-    assert cluster.quorate("get", "booked", "--print-value-only") == "undone"
+    assert api.ended(execution)["status"] == "FAILED" and len(undone) == 1
 
 
 def test_retention_goes_by_machine_and_outcome(api, cluster):
@@ -72,8 +73,10 @@ def test_retention_goes_by_machine_and_outcome(api, cluster):
         machine = api.create(name, FICKLE)
         api.begin(machine, "bad", True)
         api.begin(machine, "good")
+    start = task("states:startExecution.sync", Parameters={"StateMachineArn": f"{ARN}:stateMachine:brief", "Name": "child"})
+    api.ended(api.begin(api.create("parent", sequence(start)), "run"))
     cluster.quorate("workflow", "retention", "brief", "--succeeded", "1s")
-    until("the success is removed", lambda: names(cluster, "machine=brief") == ["bad"])
+    until("the success is removed, unless its start may come again", lambda: names(cluster, "machine=brief") == ["bad", "child"])
     assert names(cluster, "machine=lasting") == ["bad", "good"]
 
 

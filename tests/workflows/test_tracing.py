@@ -91,7 +91,7 @@ def test_one_trace_leads_from_the_proxy_through_retry_and_undo_to_the_worker_acr
     below = [
         "", " > state S0", " > state S0 > task activity:reserve!", " > state S0 > task activity:reserve! > work!",
         " > state S0 > task activity:reserve", " > state S0 > task activity:reserve > work", " > state S1!", " > state S1! > task http:invoke!",
-        " > state Compensate S0", " > state Compensate S0 > task activity:release", " > state Compensate S0 > task activity:release > work",
+        " > state S0 (compensation)", " > state S0 (compensation) > task activity:release", " > state S0 (compensation) > task activity:release > work",
     ]
     assert sorted(map(path, spans.values())) == sorted(["POST api", *(f"POST api > workflow order!{rest}" for rest in below)])
     _, called_trace, caller, _ = callee.requests[0].headers["traceparent"].split("-")

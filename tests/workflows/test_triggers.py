@@ -94,10 +94,22 @@ def test_a_queue_that_is_missing_is_refused_and_one_that_goes_is_reported(api, c
     api.call("Quorate.PutTrigger", stateMachineArn=machine, name="queue", queueUrl=url)
     sqs.delete_queue(QueueUrl=url)
     until("it fails", lambda: "problem" in trigger(cluster, "brief") and any(node.metric("quorate_workflow_triggers_failing") for node in cluster))
+    cluster.quorate("workflow", "trigger", "pause", "brief", "queue")
     sqs.create_queue(QueueName="brief")
+    cluster.quorate("workflow", "trigger", "resume", "brief", "queue")
     sqs.send_message(QueueUrl=url, MessageBody="again")
     assert inputs(api, "brief", 1)[0][0]["body"] == "again"
     until("it works again", lambda: "problem" not in trigger(cluster, "brief"))
+
+
+def test_ten_long_messages_start_their_executions_and_one_that_is_too_long_stays(api, cluster, moto):
+    sqs = moto.client("sqs")
+    url = sqs.create_queue(QueueName="long")["QueueUrl"]
+    for length in [240_000] * 10 + [262_100]:
+        sqs.send_message(QueueUrl=url, MessageBody="x" * length)
+    api.call("Quorate.PutTrigger", stateMachineArn=api.create("long", sequence({"Type": "Pass", "Result": 1})), name="queue", queueUrl=url)
+    until("it is reported", lambda: "too long" in trigger(cluster, "long").get("problem", ""))
+    assert [len(record["body"]) for [record] in inputs(api, "long", 10)] == [240_000] * 10
 
 
 def test_a_schedule_in_the_form_of_aws_ticks_in_its_time_zone(api):

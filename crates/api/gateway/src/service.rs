@@ -147,3 +147,8 @@ impl Drop for CallOutcome {
         self.record(Code::Cancelled);
     }
 }
+
+/// The header with which a request says in which trace it is made.
+pub(crate) fn trace_parent(headers: &http::HeaderMap) -> Option<String> {
+    headers.get("traceparent")?.to_str().ok().map(str::to_owned)
+}

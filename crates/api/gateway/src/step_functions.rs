@@ -86,13 +86,8 @@ async fn answer(services: &Services, workflows: &Workflows, request: Request<Inc
     let target = text(TARGET).to_owned();
     let invocation_id = Some(text(INVOCATION_ID)).filter(|id| (1..=INVOCATION_ID_BYTES_MAX).contains(&id.len()));
     let invocation_id = invocation_id.map(str::to_owned);
-    let trace_parent = trace_parent(&head.headers);
+    let trace_parent = crate::service::trace_parent(&head.headers);
     workflows
         .respond(frontend, quorate_workflow_host::Request { target, region, caller, invocation_id, trace_parent, body })
         .await
-}
-
-/// The header with which a request says in which trace it is made.
-pub(crate) fn trace_parent(headers: &http::HeaderMap) -> Option<String> {
-    headers.get("traceparent")?.to_str().ok().map(str::to_owned)
 }

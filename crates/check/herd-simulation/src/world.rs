@@ -76,7 +76,7 @@ impl World {
         let is_old =
             faults.has_upgrade || matches!(settings.mutant, Some(Mutant::LeavesChildren | Mutant::TrustsWallClock));
         let state = State {
-            is_connected: !is_old && seed % 3 == 0,
+            is_connected: !is_old && seed.is_multiple_of(3),
             limited: Limited::default(),
             messages: Messages::default(),
             faults,

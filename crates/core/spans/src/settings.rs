@@ -49,13 +49,17 @@ impl Settings {
             Some(list) => list.split(',').any(|name| name.trim() == "otlp"),
             None => option("ENDPOINT").is_some(),
         };
+        let wrong = |name: &str, form: &str| {
+            let infix = get(&format!("EXPORTER_OTLP_TRACES_{name}")).map_or("", |_| "TRACES_");
+            format!("OTEL_EXPORTER_OTLP_{infix}{name} is {form}")
+        };
         if !is_wanted || word("SDK_DISABLED").as_deref() == Some("true") {
             return Ok(None);
         }
         let protocol = match option("PROTOCOL").as_deref() {
             None | Some("http/protobuf") => Protocol::Http,
             Some("grpc") => Protocol::Grpc,
-            Some(_) => return Err("OTEL_EXPORTER_OTLP_PROTOCOL is http/protobuf or grpc".to_owned()),
+            Some(_) => return Err(wrong("PROTOCOL", "http/protobuf or grpc")),
         };
         let is_insecure = option("INSECURE").is_some_and(|text| text.eq_ignore_ascii_case("true"));
         let url = url(protocol, get("EXPORTER_OTLP_TRACES_ENDPOINT"), get("EXPORTER_OTLP_ENDPOINT"), is_insecure);
@@ -70,11 +74,12 @@ impl Settings {
         let file = |name| option(name).map(PathBuf::from);
         Ok(Some(Self {
             protocol,
-            url: url.ok_or("OTEL_EXPORTER_OTLP_ENDPOINT is like http://collector.example:4318")?,
-            headers: headers(&option("HEADERS").unwrap_or_default())
-                .ok_or("OTEL_EXPORTER_OTLP_HEADERS is like a=1,b=2")?,
+            url: url.ok_or_else(|| wrong("ENDPOINT", "like http://collector.example:4318"))?,
+            headers: headers(&option("HEADERS").unwrap_or_default()).ok_or_else(|| wrong("HEADERS", "like a=1,b=2"))?,
             compresses: option("COMPRESSION").as_deref() == Some("gzip"),
-            timeout: Duration::from_millis(number("EXPORTER_OTLP_TIMEOUT", option("TIMEOUT"), 10_000)?.max(1)),
+            timeout: Duration::from_millis(
+                number("", option("TIMEOUT"), 10_000).map_err(|_| wrong("TIMEOUT", "a whole number"))?.max(1),
+            ),
             tls: ClientOptions {
                 cacert: file("CERTIFICATE"),
                 cert: file("CLIENT_CERTIFICATE"),
@@ -181,6 +186,7 @@ mod tests {
         for name in [
             "OTEL_EXPORTER_OTLP_HEADERS",
             "OTEL_EXPORTER_OTLP_PROTOCOL",
+            "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT",
             "OTEL_TRACES_SAMPLER",
             "OTEL_EXPORTER_OTLP_TIMEOUT",
         ] {

@@ -136,8 +136,7 @@ impl AccessLog {
         let Some(buffer) = &self.buffer else { return };
         let mut text = self.line.borrow_mut();
         text.clear();
-        let now = clock_gettime(ClockId::Realtime);
-        let now = OffsetDateTime::UNIX_EPOCH.saturating_add(time::Duration::new(now.tv_sec, now.tv_nsec as i32));
+        let now = OffsetDateTime::UNIX_EPOCH.saturating_add(timestamp().try_into().unwrap_or_default());
         line.format(client, now, &mut text).expect("a vector takes every write");
         let mut lines = buffer.lines();
         if lines.len() + text.len() <= BUFFER_BYTES_MAX {
@@ -269,6 +268,11 @@ fn open(path: &Path) -> io::Result<File> {
         return Ok(io::stdout().as_fd().try_clone_to_owned()?.into());
     }
     OpenOptions::new().append(true).create(true).mode(0o640).open(path)
+}
+
+/// The time since 1970, for a line of the log or a span.
+pub(crate) fn timestamp() -> Duration {
+    clock_gettime(ClockId::Realtime).try_into().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -86,6 +86,8 @@ pub struct Call<'a> {
     pub token: Option<&'a str>,
     /// For whom it is made.
     pub behalf: Behalf<'a>,
+    /// How long the answer may be. Default: 2 MiB.
+    pub bytes_max: Option<usize>,
 }
 
 /// For whom a request is made. The default is the node itself.
@@ -200,7 +202,7 @@ impl Aws {
         for role in behalf.roles.into_iter().flatten() {
             let kept = self.role_key([&key.id, role, behalf.machine_arn.unwrap_or_default()].map(str::to_owned)).await;
             key = kept.key(self.assume(&key, role, behalf)).await.map_err(|error| match error {
-                Error::NotConfigured(why) => Error::NotConfigured(format!("a role needs STS, but {why}")),
+                Error::NotConfigured(why) => Error::NotConfigured(format!("`Credentials` needs STS, but {why}")),
                 error => Error::Unsent(format!("cannot assume the role {role:.2048}: {error}")),
             })?;
         }
@@ -241,7 +243,8 @@ impl Aws {
         if let Some(machine_arn) = behalf.machine_arn {
             parameters["ExternalId"] = machine_arn.into();
         }
-        let call = Call { operation, parameters: &parameters, names: Names::Wire, token: None, behalf };
+        let call =
+            Call { operation, parameters: &parameters, names: Names::Wire, token: None, behalf, bytes_max: None };
         let request = request::build(&call)?;
         let answer = self.call_with(route, own, &call, request).await?;
         let credentials = &answer.result["Credentials"];
@@ -262,7 +265,14 @@ impl Aws {
         let Call { operation, names, behalf, .. } = *call;
         let (service, host_prefix) = (operation.service(), operation.action.host_prefix.as_deref());
         let within = if INVOKING.contains(&service) { INVOCATION_TIMEOUT } else { ANSWER_TIMEOUT };
-        let raw = Raw { service, request, within, bytes_max: ANSWER_BYTES_MAX, behalf, host_prefix };
+        let raw = Raw {
+            service,
+            request,
+            within,
+            bytes_max: call.bytes_max.unwrap_or(ANSWER_BYTES_MAX),
+            behalf,
+            host_prefix,
+        };
         let response = self.exchange(route, Some(key), raw).await?;
         if response.body().len() <= PARSED_IN_PLACE_BYTES_MAX {
             return answer::read(operation, names, response);

@@ -19,7 +19,8 @@ pub(crate) type Issued = (Key, Option<i64>);
 #[derive(Default)]
 pub(crate) struct Temporary {
     current: Mutex<Option<Current>>,
-    renewing: tokio::sync::Mutex<()>,
+    /// Has the last failure without a key, and its time. It counts for all who waited for that attempt.
+    renewing: tokio::sync::Mutex<Option<(String, Instant)>>,
 }
 
 #[derive(Clone)]
@@ -32,7 +33,8 @@ struct Current {
 impl Temporary {
     /// The key. `issue` is awaited only if a new one is due.
     pub async fn key(&self, issue: impl Future<Output = Result<Issued, Error>>) -> Result<Key, Error> {
-        let _renewing = match (self.valid(), self.renewing.try_lock()) {
+        let asked = Instant::now();
+        let mut failure = match (self.valid(), self.renewing.try_lock()) {
             (Some(current), Err(_)) => return Ok(current.key),
             (_, Ok(renewing)) => renewing,
             (None, Err(_)) => self.renewing.lock().await,
@@ -40,13 +42,22 @@ impl Temporary {
         if let Some(current) = self.valid().filter(|current| Instant::now() < current.renew_at) {
             return Ok(current.key);
         }
+        if let Some((why, _)) = failure.as_ref().filter(|(_, at)| *at > asked) {
+            return Err(Error::Unsent(why.clone()));
+        }
         let renewed = match issue.await {
             Ok((key, expires_ms)) => {
                 let left_ms = expires_ms.map(|at| u64::try_from(at).unwrap_or(0).saturating_sub(clock::wall_ms()));
                 let left = left_ms.map_or(Duration::MAX, Duration::from_millis).min(2 * USED_FOR_MAX);
                 Current { key, renew_at: Instant::now() + left / 2, expires: Instant::now() + left }
             }
-            Err(error) => Current { renew_at: Instant::now() + RETRY_PAUSE, ..self.valid().ok_or(error)? },
+            Err(error) => {
+                let Some(current) = self.valid() else {
+                    *failure = Some((error.to_string(), Instant::now()));
+                    return Err(error);
+                };
+                Current { renew_at: Instant::now() + RETRY_PAUSE, ..current }
+            }
         };
         Ok(self.current().insert(renewed).key.clone())
     }

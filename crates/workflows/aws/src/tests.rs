@@ -24,6 +24,7 @@ fn read(service: &str, action: &str, names: Names, status: u16, body: &str) -> R
 
 fn body_of(service: &str, action: &str, names: Names, parameters: &Value, token: Option<&str>) -> String {
     let call = Call {
+        bytes_max: None,
         operation: find(service, action).expect("an operation"),
         parameters,
         names,
@@ -37,6 +38,7 @@ fn body_of(service: &str, action: &str, names: Names, parameters: &Value, token:
 fn each_service_unpacks_and_each_operation_makes_a_request_or_names_what_it_lacks() {
     for operation in services().flat_map(operations) {
         let call = Call {
+            bytes_max: None,
             operation,
             parameters: &json!({}),
             names: Names::Sdk,
@@ -111,6 +113,7 @@ fn a_key_stays_in_its_bucket_and_metadata_is_limited() {
     let is_valid = |parameters: &Value| {
         let operation = find("s3", "putObject").expect("an operation");
         request::build(&Call {
+            bytes_max: None,
             operation,
             parameters,
             names: Names::Sdk,

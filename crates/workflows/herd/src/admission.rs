@@ -10,9 +10,11 @@
 //! cancelled call could take its place after the chore.
 
 use std::collections::BTreeSet;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use quorate_states_language::execution::{Refusal, Step};
 use tokio::sync::Notify;
@@ -27,7 +29,7 @@ use crate::records::Records;
 use crate::step::Steps;
 use crate::store::Shard;
 use crate::tickets::Stage;
-use crate::time::{sleep, timeout};
+use crate::time::{Instant, sleep, timeout};
 use crate::timekeeper::Timekeeper;
 use crate::{BACKOFF, Error, Record};
 
@@ -35,6 +37,8 @@ use crate::{BACKOFF, Error, Record};
 const VISITS_MAX: usize = 256;
 /// How many heads of books are read at once.
 const BOOKS_AT_ONCE: usize = 1_000;
+/// How often the keeper looks for booked tickets that the board does not have. One may have ended while the board was read anew.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Admits executions and tasks under their limits.
 pub struct Admission {
@@ -126,11 +130,17 @@ impl Admission {
         }
         let mut book = Book::read(shard, watch.subject, arn, known.revision, self.time.now()).await?;
         let mut visits = Visits { due: book.running(), ..Visits::default() };
+        let mut compared = Instant::now();
         loop {
             if self.policies.last().is_some_and(|known| known.revision > book.policies_revision) {
                 return Err(Error::Unavailable("a policy has changed".to_owned()));
             }
             visits.due.extend(watch.line(Line::take_changed));
+            if compared.elapsed() >= COMPARE_INTERVAL {
+                let (running, due) = (book.running(), &mut visits.due);
+                watch.line(|line| due.extend(running.into_iter().filter(|holder| line.stage_of(*holder).is_none())));
+                compared = Instant::now();
+            }
             self.begin_visits(&mut visits, &mut book, watch);
             let next_end = book.end_periods(self.time.now());
             // Step 1.
@@ -180,7 +190,8 @@ impl Admission {
     }
 
     async fn visit(self: Arc<Self>, holder: Holder, seen: Option<Stage>) -> (Holder, Result<Option<Stage>, Error>) {
-        let stage = self.admit_or_read(holder, seen).await;
+        let visited = AssertUnwindSafe(self.admit_or_read(holder, seen)).catch_unwind().await;
+        let stage = visited.unwrap_or_else(|_| Err(Error::Unavailable("its step has panicked".to_owned())));
         if stage.is_err() {
             sleep(LOOK_INTERVAL).await; // its shard may be getting a new head
         }
@@ -207,7 +218,7 @@ impl Visits {
         book: &mut Book,
         now: u64,
     ) {
-        let Ok((holder, stage)) = visited else { return }; // its step has panicked, and the hook has logged that
+        let Ok((holder, stage)) = visited else { return }; // the node stops
         self.under_way.remove(&holder);
         match stage {
             Ok(None) => book.on_gone(holder, now),

@@ -421,8 +421,13 @@ impl State {
 
 impl Queue {
     fn backlog(&self) -> Option<Backlog> {
-        let (next, ..) = self.tasks.first()?;
-        Some(Backlog { activity_arn: self.activity_arn.clone()?, len: self.tasks.len() as u64, since: next.since })
+        // The first task of each priority is its oldest.
+        let firsts = std::iter::successors(self.tasks.first(), |(place, ..)| {
+            let lower = Place { priority: Reverse(place.priority.0.checked_sub(1)?), order: 0, since: 0 };
+            self.tasks.range((lower, Id::default(), TaskId::default())..).next()
+        });
+        let since = firsts.map(|(place, ..)| place.since).min()?;
+        Some(Backlog { activity_arn: self.activity_arn.clone()?, len: self.tasks.len() as u64, since })
     }
 }
 

@@ -24,6 +24,8 @@ const CHANGES_MAX: usize = 128;
 const BOOKINGS_MAX: usize = CHANGES_MAX / 2;
 /// How many entries are read at once.
 const READS_MAX: usize = 1_000;
+/// How many entries a book may have. Only a limit for each key lets it fill up, and then further tickets wait.
+const ENTRIES_MAX: usize = 250_000;
 
 /// A stored format.
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -121,6 +123,7 @@ impl Book {
     pub fn room(&self) -> usize {
         let room = if self.unwritten.len() <= CHANGES_MAX - BOOKINGS_MAX { BOOKINGS_MAX } else { 0 };
         room.min(self.used.room(self.limit.concurrency, self.limit.rate))
+            .min(ENTRIES_MAX.saturating_sub(self.entries.len()))
     }
 
     pub fn room_of(&self, key: u64) -> usize {

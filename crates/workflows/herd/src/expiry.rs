@@ -1,7 +1,7 @@
 //! The head of a shard removes executions and operations some time after their end, and programs that no execution needs.
 //!
-//! The executions of one program that ended in the same way are listed by the time of their end, and have one retention. So a round
-//! stops at the first one that is kept.
+//! The executions of one program that ended in the same way are listed by the time of their end, and mostly have one retention. So a
+//! round stops at the first one that is kept.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,9 +21,14 @@ use crate::{Cluster, Error, Record, operations};
 
 /// How long an express execution is kept, at most. It has no history that anybody can read, but its parent may wait for it.
 const EXPRESS_RETENTION: Duration = Duration::from_secs(600);
+/// A start by a trigger, a schedule or a task may come again, and must then find its execution. So no policy of a machine removes that
+/// one sooner than this, the longest time for which SQS hides a message.
+const REPEATABLE_RETENTION_MIN: Duration = Duration::from_secs(12 * 3_600);
 /// The shortest and the longest time between two rounds.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
+/// Within those, the pause is this many times as long as the round before it.
+const REST_FACTOR: u32 = 20;
 /// How many keys are read, and executions removed, at once.
 const AT_ONCE: usize = 64;
 
@@ -50,17 +55,23 @@ pub struct Expiry {
 
 impl Expiry {
     pub(crate) async fn expire_regularly(&self, shard: &Shard) {
+        let mut took = Duration::ZERO;
         loop {
             let rested = Instant::now();
             // A retention may become shorter meanwhile.
-            let interval =
-                || (self.shortest(&self.policies.last().unwrap_or_default()) / 2).clamp(INTERVAL_MIN, INTERVAL_MAX);
+            let interval = || {
+                (self.shortest(&self.policies.last().unwrap_or_default()) / 2)
+                    .max(took * REST_FACTOR)
+                    .clamp(INTERVAL_MIN, INTERVAL_MAX)
+            };
             while rested.elapsed() < interval() {
                 sleep(INTERVAL_MIN).await;
             }
+            let begun = Instant::now();
             if let Err(error) = self.expire(shard).await {
                 tracing::debug!("old executions stay until the next round: {error}");
             }
+            took = begun.elapsed();
         }
     }
 
@@ -81,6 +92,9 @@ impl Expiry {
         let kept = match record.map_run_arn {
             // A redrive of its parent may need it, however that one ends.
             Some(_) => ENDS.map(after).into_iter().fold(Duration::ZERO, Duration::max),
+            None if record.note.is_some() => {
+                after(record.execution.status()).max(REPEATABLE_RETENTION_MIN.min(self.retention()))
+            }
             None => after(record.execution.status()),
         };
         if record.is_express { kept.min(EXPRESS_RETENTION) } else { kept }
@@ -102,13 +116,13 @@ impl Expiry {
             let program = Id::at_end(&key);
             for class in AgeClass::FINISHED {
                 let kept = if class == AgeClass::Express { shortest.min(EXPRESS_RETENTION) } else { shortest };
-                let mut span = layout::usages_before(program, class, before(kept));
-                while let old @ [.., last] = &shard.first(span.clone(), AT_ONCE).await?[..] {
+                let (mut span, mut count) = (layout::usages_before(program, class, before(kept)), 1);
+                while let old @ [.., last] = &shard.first(span.clone(), count).await?[..] {
                     let removals = old.iter().map(|usage| self.remove(Id::at_end(&usage.key), &is_due));
-                    if try_join_all(removals).await?.iter().all(|removal| *removal == Removal::Kept) {
+                    if try_join_all(removals).await?.contains(&Removal::Kept) {
                         break;
                     }
-                    span = layout::after(&last.key, &span);
+                    (span, count) = (layout::after(&last.key, &span), AT_ONCE);
                 }
             }
             if shard.first(layout::usages(program), 1).await?.is_empty() {

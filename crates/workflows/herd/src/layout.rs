@@ -108,7 +108,7 @@ impl TryFrom<String> for Id {
 /// How long an execution is kept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum AgeClass {
-    /// With any end, before the fourth version.
+    /// With any end: the children of map runs, and all before the fourth version.
     Standard = 0,
     Express = 1,
     Unfinished = 2,

@@ -18,7 +18,7 @@ use quorate_timing::Backoff;
 
 use crate::audiences::{AUDIENCES, Audience};
 use crate::store::{Shard, delete};
-use crate::time::sleep;
+use crate::time::{Instant, sleep};
 use crate::timekeeper::Timekeeper;
 use crate::{Cluster, Error, Tasks, layout};
 
@@ -61,20 +61,30 @@ impl Outbox {
         std::future::pending().await
     }
 
+    /// Goes round and round through all notices. While that rests after a refusal, it still tries each new one once.
     async fn serve(&self, shard: &Shard, audience: Audience) {
         let all = layout::notices(audience as u8, u64::MAX);
-        let (mut span, mut backoff) = (all.clone(), BACKOFF);
+        let (mut round, mut untried) = (all.clone(), all.clone());
+        let (mut backoff, mut rests_until) = (BACKOFF, Instant::now());
         loop {
-            let notices = shard.first(span.clone(), AT_ONCE).await.unwrap_or_default();
-            let next = notices.get(AT_ONCE - 1).map(|last| layout::after(&last.key, &all));
-            if notices.is_empty() {
-                sleep(LOOK_INTERVAL).await;
-            } else if self.deliver(shard, audience, notices).await {
-                backoff = BACKOFF;
-            } else {
-                sleep(backoff.next_pause()).await;
+            let rests = Instant::now() < rests_until;
+            let span = if rests { untried.clone() } else { round.clone() };
+            let notices = shard.first(span, AT_ONCE).await.unwrap_or_default();
+            if !rests {
+                round = notices.get(AT_ONCE - 1).map_or_else(|| all.clone(), |last| layout::after(&last.key, &all));
             }
-            span = next.unwrap_or_else(|| all.clone());
+            let Some(last) = notices.last() else {
+                sleep(LOOK_INTERVAL).await;
+                continue;
+            };
+            if last.key >= *untried.start() {
+                untried = layout::after(&last.key, &all);
+            }
+            match (self.deliver(shard, audience, notices).await, rests) {
+                (_, true) => {}
+                (true, false) => backoff = BACKOFF,
+                (false, false) => rests_until = Instant::now() + backoff.next_pause(),
+            }
         }
     }
 

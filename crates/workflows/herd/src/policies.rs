@@ -99,7 +99,7 @@ pub(crate) struct Known {
 /// What a step needs to know of a limit.
 pub(crate) struct Limited {
     pub subject: Id,
-    key: Option<ReferencePath>,
+    pub key: Option<ReferencePath>,
 }
 
 impl Known {

@@ -224,7 +224,9 @@ impl Record {
         let (class, ended) = match (&agenda, self.is_express) {
             (Some(_), _) => (AgeClass::Unfinished, 0),
             (None, true) => (AgeClass::Express, stopped.unwrap_or(started)),
-            (None, false) if self.version >= Version::FOURTH => (AgeClass::after(status), stopped.unwrap_or(started)),
+            (None, false) if self.version >= Version::FOURTH && self.map_run_arn.is_none() => {
+                (AgeClass::after(status), stopped.unwrap_or(started))
+            }
             (None, false) => (AgeClass::Standard, stopped.unwrap_or(started)),
         };
         let summary = Summary {

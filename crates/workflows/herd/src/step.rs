@@ -296,7 +296,8 @@ impl Steps {
                 let indexed = record.indexed();
                 let mut writes = record.writes(Some(&before), &indexed, &step.events);
                 writes.extend(record.notice_writes(Some(&before.summary), cluster.subscriptions()));
-                let has_ended = record.has_ended() && before.summary != indexed.summary;
+                let is_redriven = before.summary.redrive_count != indexed.summary.redrive_count;
+                let has_ended = record.has_ended() && (before.summary.stopped.is_none() || is_redriven);
                 (
                     record,
                     outcome,

@@ -101,6 +101,7 @@ async fn start_with(herd: &Herd, name: impl std::fmt::Display, program: &Arc<Pro
         group: Some("machine".into()),
         note: None,
         is_stopped: false,
+        signals: Vec::new(),
     };
     timeout(PATIENCE, async { while herd.steps.start(launch()).await.is_err() {} }).await.expect("it starts");
 }

@@ -131,11 +131,27 @@ impl Record {
         self.tickets.iter().find(|known| known.id == ticket).map(|known| known.stage)
     }
 
+    /// The key that a new ticket would have. `None` if its limit has none.
+    fn present_key(&self, task: Option<TaskId>) -> Option<u64> {
+        let (arn, input) = match task {
+            None => (self.execution.started_with().machine_arn.as_str(), self.execution.input()),
+            Some(task) => {
+                self.execution.activity_tasks().find(|it| it.0 == task).map(|(_, arn, input)| (arn, input))?
+            }
+        };
+        self.policies.limited(arn).filter(|limited| limited.key.is_some()).map(|limited| limited.key_in(input))
+    }
+
     pub(crate) fn admit(&mut self, ticket: u64, step: &mut Step<'_>) -> Result<(), Refusal> {
-        let waiting = self.tickets.iter_mut().find(|known| known.id == ticket && known.stage == Stage::Waiting);
-        let waiting = waiting.ok_or(Refusal::TaskGone)?;
-        waiting.stage = Stage::Admitted;
-        if waiting.task.is_none() {
+        let at = self.tickets.iter().position(|known| known.id == ticket && known.stage == Stage::Waiting);
+        let at = at.ok_or(Refusal::TaskGone)?;
+        let Ticket { task, key, .. } = self.tickets[at];
+        if self.present_key(task).is_some_and(|present| present != key) {
+            self.tickets.remove(at); // the limit has another key now, and this step ends with a new ticket for that
+            return Ok(());
+        }
+        self.tickets[at].stage = Stage::Admitted;
+        if task.is_none() {
             let _ = self.execution.on(Input::Admit, step); // it may have been stopped, and wait for its children
         }
         Ok(())

@@ -136,7 +136,15 @@ impl Api {
                 "A redrive can name only a definition of the execution's own state machine",
             ));
         }
-        let (_, version, runnable) = self.resolve(&target, &machine_arn, self.herd.cluster.random()).await?;
+        self.machine(&machine_arn).await?;
+        let resolved = self.resolve(&target, &machine_arn, self.herd.cluster.random()).await;
+        let (_, version, runnable) =
+            resolved.map_err(|exception| match exception.name == "StateMachineDoesNotExist" {
+                true => {
+                    Exception::validation(format!("The state machine has no such version or alias: '{}'", target.text))
+                }
+                false => exception,
+            })?;
         Ok(Replacement {
             program: runnable.program.clone(),
             version_arn: version.map(|number| format!("{machine_arn}:{number}")),

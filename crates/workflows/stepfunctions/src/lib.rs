@@ -4,6 +4,23 @@
 //! what the sender needs, and one handler answers. Handlers keep nothing but a cache: machines, versions, aliases, activities, tags,
 //! schedules, triggers and policies are documents in Herd's catalog (`catalog`), so any node answers any request.
 //!
+//! The layers of rooms, highest first:
+//!
+//! ```text
+//! invoke
+//! concerns definitions redaction
+//! (permission search operation exchange)
+//! activities deletion rehearsals
+//! machines
+//! aliases graphs map_runs policies schedules tags triggers versions
+//! (start executions)
+//! signals test_cases times
+//! arn catalog programs
+//! page
+//! shape
+//! exception wire
+//! ```
+//!
 //! Rejected: types generated from AWS's model, because the model lacks most rules, and the wording of every error.
 //! Source: the API reference of AWS Step Functions, and recorded answers of the service.
 

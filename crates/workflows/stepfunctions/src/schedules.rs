@@ -76,7 +76,8 @@ impl Api {
         self.check_schedule(&wanted).await?;
         let now = self.herd.time.now();
         let first = self.next_tick(&wanted, now).await?;
-        let first = first.map_err(|reason| Exception::validation(format!("Invalid cron expression: {reason}")))?;
+        let kind = if request.text("cron").starts_with("at(") { "time" } else { "cron expression" };
+        let first = first.map_err(|reason| Exception::validation(format!("Invalid {kind}: {reason}")))?;
         wanted.due = Some(first).filter(|_| !is_paused);
         let machine_arn = target.machine();
         for _ in 0..ATTEMPTS_MAX {
@@ -187,7 +188,11 @@ impl Api {
                 (self.read_many::<Due>(key::DUE, after.as_deref(), BATCH_MAX).await?, self.herd.time.now());
             let (due, later) = ticks.split_at(ticks.partition_point(|tick| tick.value.at <= now));
             // Schedules that cannot fire must not slow down the others.
-            if join_all(due.iter().map(|tick| self.fire(&tick.value))).await.iter().any(Result::is_ok) {
+            let fired = join_all(due.iter().map(|tick| self.fire(&tick.value))).await;
+            if let Some(exception) = fired.iter().find_map(|outcome| outcome.as_ref().err()) {
+                tracing::debug!("a tick of a schedule is tried again: {}", exception.message);
+            }
+            if fired.iter().any(Result::is_ok) {
                 return Ok(Duration::ZERO);
             }
             match due.get(BATCH_MAX - 1) {

@@ -174,6 +174,8 @@ async fn a_task_that_is_called_again_gets_the_same_child() {
         let start = async |attempt| {
             let (service, operation) = ("states".to_owned(), "startExecution".to_owned());
             let invocation = Invocation {
+                machine_role_arn: String::new(),
+                trace_parent: None,
                 resource: Resource::Service { service, operation, pattern: Pattern::RequestResponse },
                 parameters: json!({"StateMachineArn": MACHINE, "Name": name}),
                 operation_id: "operation".to_owned(),
@@ -282,6 +284,8 @@ async fn a_start_that_arrives_after_its_cancellation_finds_an_aborted_child() {
     let api = node(&Arc::default());
     create(&api, "STANDARD").await;
     let invocation = |attempt, name| Invocation {
+        machine_role_arn: String::new(),
+        trace_parent: None,
         resource: Resource::Service {
             service: "states".into(),
             operation: "startExecution".into(),

@@ -63,7 +63,7 @@ impl<'t> Sender<'t> {
 
     pub fn author_of(tasks: &'t NodeTasks, invocation: &Invocation) -> Self {
         let field = |at| invocation.execution_arn.split(':').nth(at).unwrap_or_default().to_owned();
-        let invocation_id = Some(format!("{}/{}/{}", invocation.run, invocation.operation_id, invocation.attempt));
+        let invocation_id = Some(format!("{}/{}", invocation.run, invocation.operation_id));
         Self {
             tasks,
             call: call_of(invocation.author.as_deref()),

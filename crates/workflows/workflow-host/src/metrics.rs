@@ -3,10 +3,10 @@
 use quorate_herd::{Counts, DURATION_BOUNDS_MS, ENDS, Herd, MachineCounts, Queue};
 use quorate_metrics::{Distribution, Page};
 
-/// `herd` is `None` while nobody has used workflows.
 /// How many limits have metrics.
 const LIMITS_MAX: usize = 200;
 
+/// `herd` is `None` while nobody has used workflows.
 pub fn put(herd: Option<&Herd>, page: &mut Page) {
     put_cluster(herd.map(|herd| herd.monitor.counts()).unwrap_or_default(), page);
     for (arn, counts) in herd.map(|herd| herd.monitor.machines()).unwrap_or_default() {

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Instant, SystemTime};
+use std::time::Instant;
 
 use http::{Method, StatusCode, Uri, Version};
 use quorate_spans::{Attribute, Context, Kind, Span};
@@ -109,7 +109,7 @@ impl Record {
         attributes.extend((self.retries > 0).then(|| ("quorate.retries", Attribute::Number(self.retries.into()))));
         let failed = self.status.filter(StatusCode::is_server_error);
         let error = failed.map(|status| self.error.clone().unwrap_or_else(|| status.to_string()));
-        let ended = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let ended = crate::access_log::timestamp();
         let (name, began) = (format!("{method} {}", self.service), ended.saturating_sub(self.began.elapsed()));
         Some(Span { context, parent, name, kind: Kind::Server, began, ended, attributes, error })
     }

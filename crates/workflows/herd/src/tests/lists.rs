@@ -51,6 +51,8 @@ fn summary(name: String, started: u64, status: Status) -> Summary {
         stopped: None,
         redrive_count: 0,
         redriven: None,
+        error: None,
+        labels: Default::default(),
     }
 }
 

@@ -190,7 +190,7 @@ async fn a_slow_reader_gets_the_input_despite_a_compaction_or_expiry() {
     };
     let described = described_slowly(&cluster, "long", end_and_compact).await.execution.describe();
     assert_eq!((described.start.input, described.output), (input.to_string(), None));
-    let forget = async { herd.expiry.forget(&arn("long")).await.expect("the store answers") };
+    let forget = async { assert_eq!(herd.expiry.forget(&arn("long")).await.ok(), Some(crate::Removal::Gone)) };
     let described = described_slowly(&cluster, "long", forget).await.execution.describe();
     assert_eq!(described.start.input, input.to_string());
     assert_eq!(part_count(&herd).await, 0);

@@ -71,6 +71,8 @@ impl Parser<'_> {
                 let rule = "A JSONata expression must start with '{%' and end with '%}', without spaces around them";
                 let advice = ". This one ends with a line break: in YAML, begin its block with |- or >-";
                 self.refuse(at, &format!("{rule}{}", if text.ends_with('\n') { advice } else { "" }));
+            } else if text.trim_start().starts_with("{%") || text.trim_end().ends_with("%}") {
+                self.spaced_braces.push(at.absolute.clone()); // earlier releases refuse this too
             }
             return None;
         };

@@ -19,8 +19,8 @@ impl Execution {
     /// What the engine must do now.
     pub fn agenda(&self) -> Agenda {
         let pauses = self.chores.values().filter_map(|chore| chore.paused_until);
-        let due = self.branches.values().filter_map(Branch::due).chain(pauses).chain(self.deadline).min();
-        let mut agenda = Agenda { due: due.filter(|_| !self.is_queued()), ..Agenda::default() };
+        let own = self.branches.values().filter_map(Branch::due).chain(self.deadline).filter(|_| !self.is_queued());
+        let mut agenda = Agenda { due: own.chain(pauses).min(), ..Agenda::default() };
         for branch in self.branches.values() {
             if let Some(attempt) = branch.attempt()
                 && let (Resource::Activity(arn), Stage::Offered | Stage::Released) = (&attempt.resource, &attempt.stage)

@@ -84,7 +84,8 @@ impl<'s> Run<'_, 's> {
             };
             self.execution.branch_mut(id).operation_id = Some(operation_id);
         }
-        let extra = if has_token(&task.resource) { Extra::Token(task_id) } else { Extra::Nothing };
+        let gives_token = if self.step.version >= Version::FOURTH { has_token } else { waits_for_token };
+        let extra = if gives_token(&task.resource) { Extra::Token(task_id) } else { Extra::Nothing };
         let request = self.frame_on(id, &input, extra, |frame| Request::evaluate(frame, task))?;
         let mut attempt = Attempt::new(task_id, task.resource.clone(), text(&request.arguments), request.timeouts);
         attempt.role_arn = request.role_arn;

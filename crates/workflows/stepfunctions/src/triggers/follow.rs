@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_herd::time::{Instant, sleep};
+use quorate_states_language::json::DATA_BYTES_MAX;
 use tokio::task::{AbortHandle, JoinSet};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -67,7 +68,7 @@ impl Api {
             if exception.status < 500 {
                 tracing::warn!("the {key} starts no execution, and tries again: {}", exception.message);
                 let problem = Some(excerpt(&exception.message));
-                let _ = self.revise_trigger(&key, &id, |trigger| trigger.problem = problem).await; // or the next time
+                let _ = self.revise_trigger(&key, |it| it.id == id, |it| it.problem = problem).await; // or the next time
             }
             sleep(RETRY_PAUSE).await;
         }
@@ -102,13 +103,18 @@ impl Api {
                     }
                     (trigger.problem, trigger.gap) = (None, gap.or(trigger.gap.take()));
                 };
-                let Some(revised) = self.revise_trigger(key, id, advance).await? else { return Ok(()) };
+                // Also after a pause or another change, or the trigger would go on with what is done.
+                let revised = self.revise_trigger(key, |it| it.source == known.source, advance).await?;
+                let Some(revised) = revised.filter(|it| it.id == id) else { return Ok(()) };
                 (known, saved) = (revised, Instant::now());
             }
         }
     }
 
     async fn start_for(&self, trigger: &Stored<Trigger>, message: &Message) -> Result<(), Exception> {
+        if message.input.len() > DATA_BYTES_MAX {
+            return Err(Exception::validation(format!("a message is too long for an input of {DATA_BYTES_MAX} bytes")));
+        }
         let origin = xxh3_128(&[trigger.key.as_bytes(), b"\0", &message.id].concat());
         let order = Order {
             target: trigger.value.target.clone(),
@@ -120,14 +126,14 @@ impl Api {
         self.start(order).await.map(drop)
     }
 
-    /// Returns the trigger as it is then, or `None` if the one with this id is gone.
+    /// Returns the trigger as it is then, or `None` if the one that is meant is gone.
     async fn revise_trigger(
         &self,
         key: &str,
-        id: &str,
+        is_meant: impl FnOnce(&Trigger) -> bool,
         edit: impl FnOnce(&mut Trigger),
     ) -> Result<Option<Trigger>, Exception> {
-        let Some(stored) = self.read::<Trigger>(key).await?.filter(|stored| stored.value.id == id) else {
+        let Some(stored) = self.read::<Trigger>(key).await?.filter(|stored| is_meant(&stored.value)) else {
             return Ok(None);
         };
         let (mut trigger, mut change) = (stored.value.clone(), Change::after(&stored));

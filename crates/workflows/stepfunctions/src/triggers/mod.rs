@@ -49,7 +49,7 @@ impl Api {
             problem: None,
             gap: None,
         };
-        let present = self.sources()?.check(&self.subscriber(&trigger).await?).await?;
+        let present = async { self.sources()?.check(&self.subscriber(&trigger).await?).await }.await;
         for _ in 0..ATTEMPTS_MAX {
             let machine = self.active_machine(&machine_arn).await?;
             let triggers = self.triggers(&machine_arn).await?;
@@ -59,8 +59,13 @@ impl Api {
             }
             // With the same source it goes on where it was, so that a repeated request loses no change.
             let same = old.filter(|old| old.value.source == trigger.source);
-            trigger.position = same.map_or(present.clone(), |same| same.value.position.clone());
+            trigger.position = match (same, &present) {
+                // One whose source is broken can still be paused.
+                (Some(same), _) if trigger.is_paused || present.is_ok() => same.value.position.clone(),
+                _ => present.clone()?,
+            };
             let mut change = Change::default();
+            change.expect(key::trigger(&machine_arn, name), old.map_or(0, |old| old.revision));
             change.put(key::trigger(&machine_arn, name), &trigger);
             if self.commit_to(&machine, change).await? {
                 return answer(item(name, &trigger));

@@ -27,6 +27,9 @@ pub(crate) struct AwsTasks {
     config: AwsConfig,
 }
 
+/// The longest answer that a trigger takes from SQS: ten messages of 1 MiB, with their escapes.
+const MESSAGES_BYTES_MAX: usize = 32 << 20;
+
 /// Whose rights and region a call has. The handle of a job stores it, so the names are a stored format.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Principal {
@@ -84,8 +87,16 @@ impl AwsTasks {
         parameters: &Value,
     ) -> Result<Answer, Error> {
         let operation = operation(service, action).await.expect("the table has each action that the node calls itself");
+        let bytes_max = (action == "receiveMessage").then_some(MESSAGES_BYTES_MAX);
         self.client
-            .call(Call { operation, parameters, names: Names::Pascal, token: None, behalf: self.behalf(principal) })
+            .call(Call {
+                operation,
+                parameters,
+                names: Names::Pascal,
+                token: None,
+                behalf: self.behalf(principal),
+                bytes_max,
+            })
             .await
     }
 
@@ -120,7 +131,14 @@ impl AwsTasks {
         let is_awaited = !matches!(invocation.resource, Resource::Service { pattern: Pattern::RequestResponse, .. });
         let is_new_job = is_awaited && *attempt > 0;
         let token = if is_new_job { format!("{operation_id}-{attempt}") } else { operation_id.clone() };
-        let call = Call { operation, parameters, names, token: Some(&token), behalf: self.behalf(&principal) };
+        let call = Call {
+            operation,
+            parameters,
+            names,
+            token: Some(&token),
+            behalf: self.behalf(&principal),
+            bytes_max: None,
+        };
         Ok(self.client.call(call).await)
     }
 

@@ -139,7 +139,7 @@ fn spans_of(EndedSpans { trace_id, execution_arn, spans }: EndedSpans) -> impl I
             Covered::Attempt => ("task", Kind::Client),
         };
         let mut attributes = vec![("quorate.execution.arn", Attribute::Text(execution_arn.clone()))];
-        attributes.extend((span.retries > 0).then(|| ("quorate.retries", Attribute::Number(span.retries as i64))));
+        attributes.extend((span.retries > 0).then_some(("quorate.retries", Attribute::Number(span.retries as i64))));
         attributes.extend(span.error.clone().map(|error| ("error.type", Attribute::Text(error))));
         Span {
             context: Context { trace, span: span.id, is_sampled: true },

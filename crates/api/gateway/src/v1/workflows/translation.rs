@@ -142,7 +142,7 @@ impl Operation {
 
     /// The same within the trace of this request.
     pub fn traced_as(self, head: &Head) -> Self {
-        Self { trace_parent: crate::step_functions::trace_parent(&head.headers), ..self }
+        Self { trace_parent: crate::service::trace_parent(&head.headers), ..self }
     }
 }
 
