@@ -84,3 +84,29 @@ def test_a_task_has_the_rights_of_the_author_of_its_definition(api, keys):
 
     errors = [error_of(machine, "shop/a"), error_of(machine, "bank/a"), error_of(unowned, "shop/a")]
     assert errors == ["none", "States.Permissions", "States.Permissions"], errors
+
+
+def test_signals_limits_triggers_and_tokens_need_their_rights(cluster, keys):
+    def ask(user, request, body=None):
+        return cluster[0].request(request, body, {"authorization": f"Basic {b64(f'{user}:secret')}"})
+
+    for words in ("role add viewer", "user add viewer:secret", "user grant-role viewer viewer", "role grant viewer see workflow shop-*"):
+        cluster.quorate(*words.split(), "--user=root:secret")
+    send = task("quorate:sendSignal", Parameters={"ExecutionArn": "bank:run", "Name": "go"})
+    waits = task("quorate:txn.waitForTaskToken", Parameters={"Then": [{"Put": {"Key": "shop/token", "Value.$": "$$.Task.Token"}}]})
+    for name, state in (("shop-sends", send), ("shop-waits", waits)):
+        assert ask("author", f"PUT /v1/workflows/{name}", {"definition": sequence(state)}).status == 200
+        assert ask("runner", f"POST /v1/workflows/{name}/executions", {"name": "run"}).status == 200
+    assert "AccessDenied" in until("it ends", lambda: ask("runner", "GET /v1/executions/shop-sends:run").json().get("error"))
+
+    [wait] = until("it waits", lambda: ask("runner", "GET /v1/executions/shop-waits:run").json().get("waits"))
+    assert ask("viewer", "GET /v1/executions/shop-waits:run").json()["waits"][0]["taskToken"] != wait["taskToken"]
+    for refused, allowed, request, body in (
+        ("viewer", "runner", "POST /v1/executions/shop-waits:run/signals", {"name": "go"}),
+        ("runner", "author", "PUT /v1/workflows/shop-waits/limit", {"concurrency": 5}),
+        ("runner", "author", "PUT /v1/workflows/shop-waits/retention", {"failedSeconds": 600}),
+        ("runner", "author", "PUT /v1/workflows/shop-waits/triggers/own", {"prefix": "shop/in/"}),
+        ("author", "root", "PUT /v1/workflows/shop-waits/triggers/foreign", {"prefix": "bank/"}),
+        ("runner", "author", "DELETE /v1/executions/shop-sends:run", None),
+    ):
+        assert (ask(refused, request, body).status, ask(allowed, request, body).status) == (403, 200), request

@@ -103,7 +103,7 @@ def test_spans_go_by_grpc_unless_the_caller_does_not_sample(binary, folder):
     requests, port = [], free_port()
 
     class Collector(otlp_grpc.TraceServiceServicer):
-        def Export(self, request, context):  # noqa: N802
+        def Export(self, request, context):
             requests.append(request)
             return otlp.ExportTraceServiceResponse()
 
