@@ -145,8 +145,19 @@ function ofWorkflows({
   parked_executions: parked,
   stuck_executions: stuck,
   branches_in_doubt: doubted,
+  failing_triggers: triggers,
+  refusing_receivers: receivers = [],
 }: Cluster): Finding[] {
   const found: Finding[] = [];
+  const machines = link("workflows", { view: "machines" });
+  if (triggers) {
+    const what = `${count(triggers, "trigger")} ${triggers === 1 ? "starts" : "start"} no execution`;
+    found.push({ severity: "warning", what, why: "The page of the state machine says why.", href: machines });
+  }
+  for (const name of receivers) {
+    const what = `The ${name} does not take what workflows send it`;
+    found.push({ severity: "warning", what, why: "That is kept for a while, and the log says why.", href: machines });
+  }
   if (parked) {
     const what = `${count(parked, "compensation")} ${parked === 1 ? "is" : "are"} parked`;
     const why = "Work is half undone until a person decides.";

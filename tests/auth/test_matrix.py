@@ -112,14 +112,17 @@ NAP = {"definition": {"StartAt": "Nap", "States": {"Nap": {"Type": "Wait", "Seco
 CHORE = {"Type": "Task", "Resource": "arn:aws:states:us-east-1:000000000000:activity:mine", "End": True}
 LIVE = {"routingConfiguration": [{"stateMachineVersionArn": 1, "weight": 100}]}
 WORKFLOW_ROUTES: list[Row] = [
-    *((f"POST /v1/definitions/{verb}", NAP, USER) for verb in ("validate", "graph")),
+    *((f"POST /v1/definitions/{verb}", NAP, USER) for verb in ("validate", "graph", "test")),
     *((f"GET /v1/{everything}", None, ROOT) for everything in ("workflows", "activities", "executions", "executions/count", "operations?resource=r")),
     ("GET /v1/executions?status=parked", None, ROOT), ("PUT /v1/workflows/other", NAP, ROOT), ("PUT /v1/activities/other", None, ROOT),
     ("PUT /v1/workflows/mine", NAP, OWNER), ("PATCH /v1/workflows/mine", NAP, OWNER), ("PUT /v1/activities/mine", None, OWNER),
-    ("PUT /v1/workflows/mine/schedules/s", {"cron": "0 0 1 1 *"}, OWNER), ("DELETE /v1/workflows/mine/schedules/s", None, OWNER),
+    ("PUT /v1/workflows/mine/schedules/s", {"cron": "0 0 1 1 *"}, OWNER), ("PATCH /v1/workflows/mine/schedules/s", {"paused": True}, OWNER),
+    ("DELETE /v1/workflows/mine/schedules/s", None, OWNER),
+    ("PUT /v1/workflows/mine/triggers/t", {"prefix": "q/"}, OWNER), ("DELETE /v1/workflows/mine/triggers/t", None, OWNER),
+    *((f"PUT /v1/{policy}", {}, OWNER) for policy in ("workflows/mine/limit", "workflows/mine/retention", "activities/mine/limit")),
     ("POST /v1/workflows/mine/versions", None, OWNER),
     *((f"{method} /v1/workflows/mine/aliases/live", body, OWNER) for method, body in (("PUT", LIVE), ("PATCH", LIVE), ("GET", None), ("DELETE", None))),
-    *((f"GET /v1/workflows/mine{part}", None, OWNER) for part in ("", "/graph", "/schedules", "/versions", "/aliases")),
+    *((f"GET /v1/workflows/mine{part}", None, OWNER) for part in ("", "/graph", "/schedules", "/versions", "/aliases", "/triggers", "/policy")),
     ("POST /v1/definitions/test-state", {**NAP, "stateName": "Nap"}, ROOT),
     ("POST /v1/definitions/test-state", {"definition": CHORE, "mock": {"result": "1"}}, USER),
     ("POST /v1/task-tokens/succeed", {"taskToken": "none", "output": {}}, USER, "400"),
@@ -128,10 +131,11 @@ WORKFLOW_ROUTES: list[Row] = [
     ("POST /v1/workflows/mine/executions", {"name": "e"}, OWNER), ("POST /v1/workflows/mine/run", None, OWNER, "409"),
     *((f"GET /v1/executions{part}?machine={name}", None, who) for part in ("", "/count") for name, who in (("mine", OWNER), ("other", ROOT))),
     *((f"GET /v1/executions/mine:e{part}", None, OWNER) for part in ("", "/machine", "/history", "/graph", "/visits?state=Nap", "/map-runs")),
+    ("POST /v1/executions/mine:e/signals", {"name": "go"}, OWNER), ("DELETE /v1/executions/mine:gone", None, OWNER, "404"),
     *((f"POST /v1/executions/mine:e/{verb}", None, OWNER, "409") for verb in ("redrive", "park")), ("POST /v1/executions/mine:e/stop", None, OWNER),
     # Each part of a batch is permitted by itself, which tests/workflows checks.
     *((f"POST /v1/executions/{verb}", {"executions": []}, USER) for verb in ("start", "stop", "redrive")),
-    ("GET /v1/activities/mine", None, OWNER), ("GET /v1/activities/mine/queue", None, OWNER),
+    ("GET /v1/activities/mine", None, OWNER), ("GET /v1/activities/mine/queue", None, OWNER), ("GET /v1/activities/mine/policy", None, OWNER),
     ("POST /v1/tasks/exchange", {"reports": [{"taskToken": "t"}]}, USER), ("POST /v1/tasks/exchange", {"activities": ["mine"]}, OWNER),
     ("POST /v1/tasks/exchange", {"activities": ["mine", "other"]}, ROOT),
     ("DELETE /v1/activities/mine", None, OWNER), ("DELETE /v1/workflows/mine", None, OWNER),

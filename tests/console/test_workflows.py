@@ -121,7 +121,7 @@ def test_many_executions_are_started_found_stopped_and_redriven(node, visit):
     tab.link("Machines").click()
     expect(tab.row("nap").get_by_role("link")).to_have_text(["nap", "10", "2"])
     tab.link("nap").click()
-    tab.excuse("status of 404 .*nap")
+    tab.excuse("status of 40[49] .*nap")  # the page may still ask while the machine is deleted
     tab.do("Delete")
     tab.shows("There is no state machine")
 

@@ -75,6 +75,7 @@ def test_retention_goes_by_machine_and_outcome(api, cluster):
         api.begin(machine, "good")
     start = task("states:startExecution.sync", Parameters={"StateMachineArn": f"{ARN}:stateMachine:brief", "Name": "child"})
     api.ended(api.begin(api.create("parent", sequence(start)), "run"))
+    assert cluster.attempt("workflow", "retention", "brief", "--failed", 1).returncode == 2, "one day must not be taken for a second"
     cluster.quorate("workflow", "retention", "brief", "--succeeded", "1s")
     until("the success is removed, unless its start may come again", lambda: names(cluster, "machine=brief") == ["bad", "child"])
     assert names(cluster, "machine=lasting") == ["bad", "good"]

@@ -60,6 +60,11 @@ def test_a_task_signals_another_execution(api):
     assert "ExecutionNotRunning" in api.ended(api.begin(sender, "late"))["error"]
 
 
+def test_a_misspelled_parameter_is_refused_before_the_task_runs(api):
+    with pytest.raises(RefusedError, match="Did you mean 'Name'"):
+        api.create("misspelled", sequence(task("quorate:waitForSignal", Parameters={"name": "go"})))
+
+
 def test_a_wait_that_has_timed_out_takes_no_later_signal(api, cluster):
     impatient = wait_for("answer", TimeoutSeconds=1, Catch=[{"ErrorEquals": ["States.Timeout"], "Next": "S1"}])
     execution = api.begin(api.create("impatient", sequence(impatient, wait_for("go"), wait_for("answer"))), "run")

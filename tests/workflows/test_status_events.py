@@ -53,6 +53,7 @@ def test_events_wait_for_a_webhook_that_is_down_while_all_nodes_are_killed(binar
             api.call("RedriveExecution", executionArn=executions[0])
         failures = 'quorate_workflow_notices_total{audience="webhook",outcome="failed"}'
         until("a delivery fails", lambda: any(node.metric(failures) for node in cluster))
+        assert "the webhook does not take" in cluster.quorate("status")
         cluster.kill()
         hook.is_up = True
         cluster.up()

@@ -94,6 +94,7 @@ def test_a_queue_that_is_missing_is_refused_and_one_that_goes_is_reported(api, c
     api.call("Quorate.PutTrigger", stateMachineArn=machine, name="queue", queueUrl=url)
     sqs.delete_queue(QueueUrl=url)
     until("it fails", lambda: "problem" in trigger(cluster, "brief") and any(node.metric("quorate_workflow_triggers_failing") for node in cluster))
+    assert "no execution" in cluster.quorate("status")
     cluster.quorate("workflow", "trigger", "pause", "brief", "queue")
     sqs.create_queue(QueueName="brief")
     cluster.quorate("workflow", "trigger", "resume", "brief", "queue")
@@ -134,6 +135,7 @@ def test_ticks_skip_or_replace_an_execution_that_runs_and_a_pause_has_none(api, 
         until("two more ticks come", lambda: len(executions(api, "allow")) >= ticks + 2)
 
     cluster.quorate("workflow", "schedule", "pause", "replace", "often")
+    assert "stays paused" in cluster.quorate("workflow", "schedule", "create", "replace", "often", "--every", "1s", "--overlap", "replace")
     two_ticks_pass()
     before = len(executions(api, "replace"))
     two_ticks_pass()

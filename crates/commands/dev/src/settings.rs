@@ -20,8 +20,18 @@ use super::databases;
 /// What HTTP tasks may call unless `http_allowed` is given.
 const LOOPBACK: [&str; 2] = ["http://127.0.0.1:*", "http://localhost:*"];
 /// The settings that `--set` takes as TOML. All others are texts, also those that look like numbers.
-const NOT_TEXTS: [&str; 7] =
-    ["retention_ms", "stuck_after_ms", "stop_grace_ms", "shards", "http_allowed", "origins", "roles"];
+const NOT_TEXTS: [&str; 10] = [
+    "retention_ms",
+    "stuck_after_ms",
+    "stop_grace_ms",
+    "shards",
+    "http_allowed",
+    "origins",
+    "roles",
+    "assume_machine_role",
+    "remote_machines",
+    "statuses",
+];
 
 /// The flags that change `[workflows]`.
 #[derive(clap::Args, Debug)]
@@ -99,7 +109,8 @@ impl Settings {
             let (key, text) = flag.split_once('=').context("write --set KEY=VALUE, such as aws.region=eu-west-1")?;
             let is_text = !NOT_TEXTS.iter().any(|name| key.rsplit('.').next() == Some(name));
             let value = if is_text { Some(text.into()) } else { text.parse().ok() };
-            let value = value.with_context(|| format!("--set {key} takes TOML: a number, or a list like [\"a\"]"))?;
+            let value =
+                value.with_context(|| format!("--set {key} takes TOML: a number, true, or a list like [\"a\"]"))?;
             insert(table, key, value)?;
         }
         let texts = [

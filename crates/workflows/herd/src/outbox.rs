@@ -28,6 +28,8 @@ const AT_ONCE: usize = 100;
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// The pauses while a receiver takes nothing.
 const BACKOFF: Backoff = Backoff::new(LOOK_INTERVAL, Duration::from_secs(10));
+/// For how long a failure is reported: longer than a pause and the next attempt.
+const REFUSAL_MILLIS: u64 = 30_000;
 
 /// What this node has done with the notices for one audience.
 #[derive(Default)]
@@ -38,6 +40,8 @@ pub struct Deliveries {
     pub failed: AtomicU64,
     /// How many were given up.
     pub dropped: AtomicU64,
+    /// Until when the last failure counts as a present one.
+    refused_until: AtomicU64,
 }
 
 /// Delivers the notices of the shards that this node heads.
@@ -49,10 +53,17 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    /// The counts for each audience that this node serves.
+    /// The counts for each audience. This node may drop notices also for one that it does not serve.
     pub fn deliveries(&self) -> impl Iterator<Item = (Audience, &Deliveries)> {
-        let served = self.cluster.subscriptions().audiences.iter();
-        served.map(|audience| (*audience, &self.deliveries[*audience as usize]))
+        AUDIENCES.into_iter().zip(&self.deliveries)
+    }
+
+    /// The audiences that have lately failed to take a notice from this node.
+    pub fn refusing(&self) -> impl Iterator<Item = Audience> {
+        let now = self.time.now();
+        self.deliveries()
+            .filter(move |(_, counts)| now < counts.refused_until.load(Relaxed))
+            .map(|(audience, _)| audience)
     }
 
     /// Runs until the future is dropped.
@@ -95,6 +106,7 @@ impl Outbox {
         let outcomes = tasks.deliver(audience, texts).await;
         let counts = &self.deliveries[audience as usize];
         if let Some(why) = outcomes.iter().find_map(|outcome| outcome.as_ref().err()) {
+            counts.refused_until.store(self.time.now() + REFUSAL_MILLIS, Relaxed);
             tracing::warn!("{} are kept and sent again: {why}", audience.subject());
         }
         let taken = notices.into_iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_ok());

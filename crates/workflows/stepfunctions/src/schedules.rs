@@ -94,6 +94,9 @@ impl Api {
                     {
                         schedule.due = old.value.due.min(wanted.due); // a tick that is due now is not lost
                     }
+                    if old.value.is_paused && request.get("paused").is_none() {
+                        (schedule.is_paused, schedule.due) = (true, None); // a deployment must not end somebody's pause
+                    }
                     write(&machine_arn, name, old.value.due, &schedule, now, None, &mut change);
                 }
                 None if schedules.len() >= SCHEDULES_MAX => return Err(Exception::quota("schedules", SCHEDULES_MAX)),

@@ -115,6 +115,10 @@ pub struct Monitored {
     pub queues: Vec<(String, Queue)>,
     /// After how long without progress an execution is stuck.
     pub stuck_after: Duration,
+    /// How many triggers have a problem. Only the node that follows them counts.
+    pub failing_triggers: u64,
+    /// Who has lately failed to take status events or spans.
+    pub refusing_receivers: Vec<String>,
 }
 
 /// A request of the Step Functions API.
@@ -250,8 +254,10 @@ impl Workflows {
     /// What this node has seen of executions and workers. Asking does not start the engine, and gives `None` until it runs.
     #[must_use]
     pub fn monitored(&self) -> Option<Monitored> {
-        let herd = &self.started()?.herd;
+        let Engine { herd, tasks, .. } = self.started()?;
         Some(Monitored {
+            failing_triggers: tasks.api.failing_triggers(),
+            refusing_receivers: herd.outbox.refusing().map(|audience| audience.name().to_owned()).collect(),
             counts: herd.monitor.counts(),
             machines: herd.monitor.machines(),
             queues: herd.pollers.queues(),

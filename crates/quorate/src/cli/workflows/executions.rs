@@ -12,7 +12,9 @@ use serde_json::{Value, json};
 
 use super::history::{Reader, is_parked};
 use super::service::{Call, CallError, Service};
-use super::{Type, arn, date, document, label, labels, map_runs, read_input, short, table, unique_name, word};
+use super::{
+    Type, arn, date, document, label, labels, map_runs, read_input, read_json, short, table, unique_name, word,
+};
 
 /// The longest that an express workflow runs.
 const EXPRESS_TIME_MAX: Duration = Duration::from_secs(300);
@@ -53,7 +55,8 @@ pub(super) fn start_request(new: NewExecution) -> anyhow::Result<Start> {
     let mut signals = Vec::new();
     for signal in &new.signals {
         let (name, payload) = signal.split_once('=').unwrap_or((signal, "{}"));
-        signals.push(json!({"name": name, "payload": read_input(payload)?, "id": unique_name()}));
+        signals
+            .push(json!({"name": name, "payload": read_json("payload of the signal", payload)?, "id": unique_name()}));
     }
     let request = json!({
         "stateMachineArn": arn("stateMachine", &new.machine),
@@ -131,7 +134,7 @@ pub(super) async fn signal(
 ) -> anyhow::Result<()> {
     // Without an id of the user's, only an earlier attempt of this command can have sent the signal.
     let has_own_id = id.is_some();
-    let request = json!({"executionArn": arn, "name": name, "payload": read_input(payload)?, "id": id.unwrap_or_else(unique_name)});
+    let request = json!({"executionArn": arn, "name": name, "payload": read_json("payload of the signal", payload)?, "id": id.unwrap_or_else(unique_name)});
     let answer = service.call("Quorate.SignalExecution", request).await?;
     let execution = short(&arn.into());
     let line = match has_own_id && answer["repeated"] == true {

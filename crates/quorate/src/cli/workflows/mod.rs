@@ -446,10 +446,14 @@ fn read_text(file: &Path) -> anyhow::Result<String> {
 
 /// The input of an execution, from an argument.
 fn read_input(argument: &str) -> anyhow::Result<String> {
+    read_json("input", argument)
+}
+
+fn read_json(what: &str, argument: &str) -> anyhow::Result<String> {
     let input = if argument == "-" { read_text(Path::new("-"))? } else { argument.into() };
     match quorate_states_language::json::parse(&input) {
         Ok(_) => Ok(input.trim().into()),
-        Err(reason) => bail!("the input is not JSON ({reason}). To read it from a file, say: - < FILE"),
+        Err(reason) => bail!("the {what} is not JSON ({reason}). To read it from a file, say: - < FILE"),
     }
 }
 

@@ -60,16 +60,16 @@ pub struct Retention {
     /// The state machine.
     machine: String,
     /// How long after a success.
-    #[arg(long, value_name = "DURATION", value_parser = some_seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     succeeded: Option<Duration>,
     /// How long after a failure.
-    #[arg(long, value_name = "DURATION", value_parser = some_seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     failed: Option<Duration>,
     /// How long after a timeout.
-    #[arg(long, value_name = "DURATION", value_parser = some_seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     timed_out: Option<Duration>,
     /// How long after a stop.
-    #[arg(long, value_name = "DURATION", value_parser = some_seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     aborted: Option<Duration>,
     /// Keep all as long as the cluster says.
     #[arg(long, conflicts_with_all = ["succeeded", "failed", "timed_out", "aborted"])]

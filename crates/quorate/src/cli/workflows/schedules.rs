@@ -122,7 +122,11 @@ async fn create(service: &Service, schedule: NewSchedule) -> anyhow::Result<()> 
         "everySeconds": every.map(|every| every.as_secs()),
         "input": read_input(&input)?,
     });
-    print_next(service, &name, &service.call("Quorate.PutSchedule", request).await?)
+    let answer = service.call("Quorate.PutSchedule", request).await?;
+    match answer.get("nextDate") {
+        Some(_) => print_next(service, &name, &answer),
+        None => service.print(&answer, [format!("{name} is changed, and stays paused")]),
+    }
 }
 
 fn print_next(service: &Service, name: &str, answer: &Value) -> anyhow::Result<()> {

@@ -29,7 +29,7 @@ struct OwnTask {
 
 /// Source: the page of each integration in the developer guide of AWS Step Functions.
 #[rustfmt::skip]
-const OWN: [OwnTask; 7] = [
+const OWN: [OwnTask; 9] = [
     OwnTask {
         name: ("apigateway", "invoke"), required: &["ApiEndpoint", "Method"],
         optional: &["AllowNullValues", "AuthType", "Headers", "Path", "QueryParameters", "RequestBody", "Stage"],
@@ -58,6 +58,8 @@ const OWN: [OwnTask; 7] = [
         name: ("quorate", "readVerdict"), required: &["Service", "Group", "Seconds"],
         optional: &["Baseline", "Comparisons", "FailingMax", "IfGroups", "LatencyMarginMs", "RuleOutPoints", "Tally"],
     },
+    OwnTask { name: ("quorate", "sendSignal"), required: &["ExecutionArn", "Name"], optional: &["Id", "Payload"] },
+    OwnTask { name: ("quorate", "waitForSignal"), required: &["Name"], optional: &[] },
     OwnTask { name: ("states", "startExecution"), required: &["StateMachineArn"], optional: &["Input", "Name", "TraceHeader"] },
 ];
 

@@ -1,6 +1,6 @@
 //! The troubles of workflows. Each node tells what it has seen, and only the sum shows whether a machine fails or a queue has no worker.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_workflow_host::Workflows;
@@ -25,6 +25,8 @@ pub(in crate::v1) struct OwnWorkflows {
     unserved_queues: Vec<UnservedQueue>,
     /// The activities for which one has.
     polled_activities: Vec<String>,
+    failing_triggers: u64,
+    refusing_receivers: BTreeSet<String>,
 }
 
 /// What needs a person in the workflows of a cluster.
@@ -38,6 +40,12 @@ pub struct WorkflowTroubles {
     pub failing_machines: Vec<MachineEnds>,
     /// The activities whose tasks have waited for five minutes, or `workflows.stuck_after_ms` if that is less, while no worker asked for one.
     pub unserved_queues: Vec<UnservedQueue>,
+    /// How many triggers cannot read their source, or start an execution.
+    #[serde(default)]
+    pub failing_triggers: u64,
+    /// Who has failed to take status events or spans in the last 30 s: `bus`, `webhook` or `collector`.
+    #[serde(default)]
+    pub refusing_receivers: BTreeSet<String>,
 }
 
 /// The executions of a state machine that ended in the last 15 minutes.
@@ -68,6 +76,8 @@ impl OwnWorkflows {
         let mut own = Self {
             parked_executions: monitored.counts.parked,
             stuck_executions: monitored.counts.stuck,
+            failing_triggers: monitored.failing_triggers,
+            refusing_receivers: monitored.refusing_receivers.into_iter().collect(),
             ..Self::default()
         };
         for (machine, counts) in monitored.machines.into_iter().filter(|(_, counts)| counts.recent.all > 0) {
@@ -107,6 +117,8 @@ impl WorkflowTroubles {
             stuck_executions: nodes.iter().map(|own| own.stuck_executions).max().unwrap_or(0),
             failing_machines: machines.into_values().filter(|sum| sum.failed * FAILING_ONE_IN > sum.ended).collect(),
             unserved_queues: queues.into_values().cloned().collect(),
+            failing_triggers: nodes.iter().map(|own| own.failing_triggers).max().unwrap_or(0),
+            refusing_receivers: nodes.iter().flat_map(|own| own.refusing_receivers.clone()).collect(),
         }
     }
 }

@@ -16,6 +16,14 @@ pub fn warnings(troubles: &WorkflowTroubles) -> Vec<String> {
         warnings
             .extend((count > 0).then(|| format!("{who} {status}. `quorate workflow list --status {status}` says why")));
     }
+    if let count @ 1.. = troubles.failing_triggers {
+        let who = if count == 1 { "a trigger starts".to_owned() } else { format!("{count} triggers start") };
+        warnings.push(format!("{who} no execution. The log and `quorate workflow trigger list MACHINE` say why"));
+    }
+    let refuses = |name| {
+        format!("the {name} does not take what workflows send it. That is kept for a while, and the log says why")
+    };
+    warnings.extend(troubles.refusing_receivers.iter().map(refuses));
     warnings
 }
 
