@@ -95,8 +95,8 @@ def test_what_must_stay_as_it_is_does(port):
         assert response.headers["Content-Encoding"] == answer.get("Content-Encoding") and TEXT.startswith(response.body), answer
     for headers in [{**GZIP, "Range": "bytes=5-"}, {**GZIP, "Cache-Control": "no-transform"}, {"Accept-Encoding": "gzip;q=0, deflate"}]:
         assert get(port, {}, headers=headers).body == TEXT, headers
-    head = get(port, {}, method="HEAD").headers
-    assert (head["Content-Encoding"], head["Content-Length"]) == (None, str(len(TEXT)))
+    head = get(port, {}, method="HEAD")
+    assert (head.headers["Content-Encoding"], head.headers["Content-Length"], head.body) == ("gzip", None, b"")
     for answer in [{"length": 1024}, {"status": 404}, {"Content-Type": "Application/Problem+JSON"}]:
         assert gzip.decompress(get(port, answer).body) == TEXT[: answer.get("length")], answer
 

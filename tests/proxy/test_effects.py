@@ -109,3 +109,15 @@ def test_a_change_in_a_cluster_is_answered_with_its_warnings(operator):
     proxy.says(warning)
     assert operator.attempt("service create other --policy random").stderr == ""
     assert "warnings" not in operator.api("PATCH /v1/services/web", {"listen": f"{HOST}:{free_port()}"})[1]
+
+
+def test_a_guard_on_admin_is_warned_of_until_it_covers_other_spellings(binary, folder):
+    def said(condition):
+        (folder / "proxy.toml").write_text(service("web", 80, ["10.0.0.1:80"], f'routes = [{{ {condition}, rules.allow = ["10.0.0.0/8"] }}]'))
+        checked = attempt(binary, "proxy", "--config", folder / "proxy.toml", "--check")
+        assert checked.returncode == 0
+        return checked.stdout + checked.stderr
+
+    advice = r"pattern = '(?i)^/admin(/|\.|$)'"
+    assert "lets /ADMIN and /admin.php pass" in said('path = "/admin"') and advice in said('path = "/admin/"')
+    assert "lets" not in said(advice) + said('path = "/api"')

@@ -84,8 +84,8 @@ def test_routes_choose_by_host_path_and_header(binary):
         with Proxy(binary, text):
             assert [fetch(port, "/a/%7e?x").body, fetch(port, "/a", headers={"x-beta": "1"}).body] == [b"a", b"b"]
             assert fetch(port, "/a", headers={"Host": "X.b.test:80"}).body == b"b"
-            assert [fetch(port, path).status for path in ("/ab", "/x/../a", "/a%2fx")] == [404, 400, 400]
-            assert [request.path for request in a.requests] == ["/a/%7e?x"]
+            assert [fetch(port, path).status for path in ("/ab", "/x/../a", "/a%2fx")] == [404, 200, 400]
+            assert [request.path for request in a.requests] == ["/a/%7e?x", "/a"]
             assert fetch(port, "/a", headers={"X-Beta": "1", "Connection": "x-beta"}).body == b"a"
             assert fetch(port, "/;%2Fx/a").status == 400
 

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import concurrent.futures
 import socket
+import ssl
 import threading
+from pathlib import Path
 
 import grpc
-from rig import HOST, free_port
+from rig import HOST, Authority, free_port
 
 from .harness import Haproxy, Origin, Proxy, Request, Response, fetch, service, until
-from .layer4 import TcpServer, ask, connect, echo, read_all
+from .layer4 import TcpServer, ask, connect, echo, exchange, read_all
 
 
 def health(keys: str = "", timeout: str = "30s") -> str:
@@ -153,3 +155,88 @@ def test_an_agent_drains_and_limits_its_target(binary):
             assert not is_served()
             proxy.reconfigure(service("a", port, [target.address], plain))
             until("the end of the agent's word", is_served)
+
+
+def test_one_broken_page_moves_no_session_and_a_broken_target_is_ejected(binary):
+    port, broken = free_port(), set()
+
+    def application(name):
+        return Origin(name, lambda request: Response(500 if request.path == "/broken" or name in broken else 200, name.encode()))
+
+    with application("a") as a, application("b") as b, Origin("sorry") as sorry:
+        toml = f'[services.web]\nlisten = "{HOST}:{port}"\naffinity = "cookie:server"\n'
+        toml += f'targets = ["{a.address}", "{b.address}", {{ address = "{sorry.address}", backup = true }}]\n'
+        with Proxy(binary, toml) as proxy:
+            sessions = {answer.body: {"Cookie": answer.headers["Set-Cookie"].split(";")[0]} for answer in (fetch(port), fetch(port))}
+            for _ in range(10):
+                assert [fetch(port, "/broken", headers=sessions[b"a"]).body, fetch(port, headers=sessions[b"b"]).body] == [b"a", b"b"]
+            broken.update("ab")
+            assert {fetch(port, f"/{number}").status for number in range(30)} == {500}
+            assert "ejected" not in proxy.said() and not sorry.requests
+            broken.remove("b")
+            assert [fetch(port).status for _ in range(30)].count(500) <= 6
+            until("it is logged", lambda: "a target is ejected" in proxy.said())
+
+
+def test_a_check_has_tls_where_the_tls_of_clients_passes_through(binary, ca, folder):
+    server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.create_default_context(cafile=ca.cert())
+    server.load_cert_chain(ca.cert("server"), ca.key("server"))
+    other = Authority(folder / "other", "another CA")
+    ports = {keys: free_port() for keys in ("", f', ca = "{ca.cert()}"', f', ca = "{other.cert()}"')}
+    with Origin("ready", tls=server) as ready, Origin("starting", lambda _: Response(500), tls=server) as starting:
+        more = {port: 'protocol = "tcp"\nclose_on_down = true\n' + health(f'path = "/readyz", tls = true{keys}') for keys, port in ports.items()}
+        with Proxy(binary, "".join(service(f"s{port}", port, [ready.address, starting.address], text) for port, text in more.items())) as proxy:
+            *trusting, doubting = ports.values()
+            assert {fetch(port, tls=client).body for port in trusting for _ in range(4)} == {b"ready"}
+            until("the certificate is refused", lambda: f"{ready.address} of service s{doubting} is down, because its health check fails: the TLS" in proxy.said())
+
+
+def test_a_check_sends_and_expects_as_for_the_primary_of_redis(binary):
+    port, primary = free_port(), ["a"]
+
+    def redis(name):
+        def serve(connection):
+            if connection.recv(100) != b"INFO replication\r\n":
+                return connection.sendall(name.encode())
+            for part in (b"$20\r\nrol", b"e:master\r\n" if primary[0] == name else b"e:slave\r\n"):
+                connection.sendall(part)
+            return read_all(connection)
+
+        return TcpServer(serve)
+
+    check = health(r'send = "INFO replication\r\n", expect = "role:master"', timeout="1s")
+    with redis("a") as a, redis("b") as b, Proxy(binary, service("redis", port, [a.address, b.address], 'protocol = "tcp"\nclose_on_down = true\n' + check)) as proxy:
+        for name in "ab":
+            primary[0] = name
+            until(f"only {name} serves", lambda name=name: {exchange(port, b"?") for _ in range(4)} == {name.encode()})
+        until("the log says why", lambda: 'no answer with "role:master" within 1s' in proxy.said())
+
+
+def test_a_program_is_a_check_and_is_killed_with_its_children_when_it_hangs(binary, folder):
+    port, program = free_port(), folder / "check"
+    with Origin("a") as a, Origin("b") as b, Origin("c") as c:
+        cases = f"{HOST}:{a.port}:) exit 0 ;; {HOST}:{b.port}:) exit 3 ;; *) sleep 600 & echo $! >>{folder}/hung; wait ;;"
+        program.write_text(f'#!/bin/sh\ncase "$QUORATE_TARGET_HOST:$HAPROXY_SERVER_PORT:$SECRET" in {cases} esac\n')
+        program.chmod(0o755)
+        toml = service("web", port, [a.address, b.address, c.address], health(f'command = "{program}"', timeout="1s"))
+        with Proxy(binary, toml, environment={"SECRET": "of the proxy"}) as proxy:
+            until("both fail", lambda: "ends with exit status: 3" in proxy.said() and "no answer within 1s" in proxy.said())
+            until("only one serves", lambda: serving(port) == {b"a"})
+            command_line = Path("/proc", (folder / "hung").read_text().split()[0], "cmdline")
+            until("the child is gone", lambda: not command_line.exists() or not command_line.read_text())
+            proxy.stop()
+        for flags in ([], ["--check"]):
+            with Proxy(binary, toml, "--check-dirs", folder / "other", *flags, ports=[]) as proxy:
+                assert proxy.exit_status() != 0 and "--check-dirs" in proxy.said()
+
+
+def test_a_proxy_of_a_cluster_runs_only_the_programs_that_it_allows(operator, folder):
+    port, program = free_port(), folder / "check"
+    program.write_text(f"#!/bin/sh\ntouch {folder}/ran\n")
+    program.chmod(0o755)
+    with Origin() as origin:
+        operator.do(f"service create web --listen {HOST}:{port} --to {origin.address} --set health.command={program}")
+        operator.proxy().says("--check-dirs")
+        assert not (folder / "ran").exists()
+        operator.proxy("--check-dirs", folder).wait_for_port(port)
+        until("it runs", (folder / "ran").exists)

@@ -145,7 +145,9 @@ def test_tcp_and_udp_follow_a_name(binary, dns):
         assert ask(open_one, b"HEAD / HTTP/1.1\r\n\r\n").startswith(b"HTTP/1.1 200")
 
 
-def test_a_failing_lookup_keeps_the_last_addresses_and_says_so(binary, dns):
+@pytest.mark.parametrize("sources", ["files dns", "dns files"], ids=["that fails", "that then finds nothing in a file"])
+def test_a_failing_lookup_keeps_the_last_addresses_and_says_so(binary, dns, folder, sources):
+    (folder / "nsswitch.conf").write_text(f"hosts: {sources}\n")
     port, admin, to = free_port(), free_port(), free_port()
     with Machine(A, to), Proxy(binary, service("web", port, [f"app.test:{to}"]), "--admin", f"{HOST}:{admin}") as proxy:
         assert fetch(port).status == 502 and "cannot resolve" in reported(admin)["reason"]
@@ -156,6 +158,17 @@ def test_a_failing_lookup_keeps_the_last_addresses_and_says_so(binary, dns):
         assert answers(port) == {A: 6} and "stay in use" in reported(admin)["reason"]
         dns.is_broken = False
         until("the recovery", lambda: reported(admin)["reason"] == "")
+
+
+def test_a_name_that_no_longer_exists_loses_its_addresses(binary, dns):
+    port, to = free_port(), free_port()
+    dns.names["app.test"] = [A]
+    with Machine(A, to), Machine(B, to), Proxy(binary, service("web", port, [f"app.test:{to}", f"{B}:{to}"])):
+        until("both serve", lambda: answers(port).keys() == {A, B})
+        del dns.names["app.test"]
+        until("its address gets nothing", lambda: answers(port) == {B: 6})
+        dns.names["app.test"] = [A]
+        until("it is back", lambda: answers(port).keys() == {A, B})
 
 
 def test_local_names_work_with_one_family_and_reach_no_name_server(binary, dns):

@@ -220,6 +220,21 @@ def test_a_release_whose_responses_break_off_goes_back_although_a_page_is_gone_a
     until("the proxy has gone back", lambda: {fetch(port).body for _ in range(40)} == {b"old"}, despite=(http.client.HTTPException,))
 
 
+@pytest.mark.parametrize(
+    ("answer", "verb"),
+    [(Response(404), "refuses"), (Response(200, headers={"grpc-status": 12}), "refuses"), (Response(302, headers={"Location": "/login"}), "redirects")],
+    ids=["404", "unimplemented", "302"],
+)
+def test_a_release_that_serves_nothing_without_an_error_goes_back(operator, answer, verb):
+    port = web(operator, bad=Origin("bad", lambda _: answer))
+    operator.proxy().wait_for_port(port)
+    operator.do(f"rollout start web bad {QUICK} --detach")
+    measured(operator, 50)
+    with traffic(port):
+        code, said = watch(operator)
+    assert code == 3 and f"went back: bad {verb} " in said, said
+
+
 def test_a_release_that_hangs_until_its_clients_leave_goes_back(operator):
     port = web(operator, bad=(hanging := Origin("bad", lambda _: time.sleep(60))))
     operator.proxy().wait_for_port(port)

@@ -73,7 +73,59 @@ def test_routes_pick_by_hosts_method_and_pattern(site):
     assert [site.get(Host=host).body for host in ("A.test:80", "x.b.test", "b.test")] == [b"api", b"api", b"web"]
     assert [site.get("/orders/1", method).body for method in ("PUT", "GET")] == [b"api", b"web"]
     assert [site.get(path).body for path in ("/users/12?a", "/%75sers/1", "/users/1a", "/admin/a.css")] == [b"api", b"api", b"web", b"web"]
-    assert [site.get(path).status for path in ("/admin", "/users//1", "/users/1;a", "/admin;.css", "/a/../admin")] == [403, 400, 400, 400, 400]
+    assert [site.get(path).status for path in ("/admin", "/users//1", "/users/1;a", "/admin;.css", "/a/../admin")] == [403, 200, 400, 400, 403]
+
+
+def test_a_path_whose_route_is_unclear_is_routed_guarded_and_sent_in_its_normal_form(site):
+    site = site('routes = [{ path = "/api/keys", rules.deny = ["0.0.0.0/0"] }, { path = "/api", to = "api" }]')
+    for path, sent in (("//api/x?a=//", "/api/x?a=//"), ("/api/./x/", "/api/x/"), ("/web/../api/x/.", "/api/x/"), ("/api/http://a", "/api/http://a")):
+        assert (site.get(path).body, site.api.requests[-1].path) == (b"api", sent)
+    assert {site.get(path).status for path in ("//api/keys", "/api//keys", "/api/./keys", "/api/x/../keys", "/a/..//api/%6Beys")} == {403}
+    assert {site.get(path).status for path in ("/../api/keys", "//api%2Fkeys", "/api/x/%2e%2e/keys", "//api/x/..;/keys")} == {400}
+
+
+def test_routes_pick_by_query_and_by_patterns_on_headers_and_cookies(site):
+    site = site(r"""routes = [
+        { query = { mode = "a b", debug = "" }, to = "api" },
+        { header_patterns = { User-Agent = '(?i)bot\b' }, to = "api" },
+        { cookie_patterns = { beta = '^(on|1)$' }, to = "api" },
+        { header_patterns = { X-Forwarded-For = '' }, to = "api" },
+    ]""")
+    assert [site.get(f"/?{query}").body for query in ("x&debug&m%6Fde=a+b", "mode=c&mode=a%20b&debug=", "mode=a+b")] == [b"api", b"api", b"web"]
+    assert [site.get(User_Agent=agent).body for agent in ("GoogleBot/2", "botany")] == [b"api", b"web"]
+    assert [site.get(Cookie=cookies).body for cookies in ("a=b; beta=on", "beta=only", "nobeta=1")] == [b"api", b"web", b"web"]
+    assert site.get(X_Forwarded_For="10.0.0.1").body == b"web"
+
+
+def test_parts_of_a_targets_redirect_and_cookie_are_replaced(site):
+    site = site(r"""rules.replace_in_response = [
+        { header = "Location", pattern = '^http://app\.internal(:\d+)?/(.*)', with = "{scheme}://{host}/shop/{2}" },
+        { header = "Set-Cookie", pattern = '(?i); *path=/', with = "; Path=/shop/" },
+    ]
+    affinity = "cookie:server"
+    cookie_same_site = "none"
+    """)
+    site.web.answer = lambda request: Response(302, headers={"Location": f"http://{request.path[1:]}/a?b", "Set-Cookie": "id=1; path=/; Secure"})
+    assert [site.redirect(path)[1] for path in ("/app.internal:80", "/other.test")] == ["http://example.com/shop/a?b", "http://other.test/a?b"]
+    own, ours = site.get().headers.get_all("Set-Cookie")
+    assert own == "id=1; Path=/shop/; Secure" and ours.endswith("SameSite=None; Secure")
+
+
+def test_an_answer_with_a_listed_status_is_retried_where_that_is_safe(binary):
+    port = free_port()
+    with Origin("busy", lambda request: Response(int(request.path[1:]), b"busy")) as busy, Origin("free") as free:
+        with Proxy(binary, service("web", port, [busy.address, free.address], "retry_statuses = [503]\noutliers.errors = 0")):
+            assert {fetch(port, "/503").body for _ in range(4)} == {b"free"} and busy.requests
+            for path, method, body in (("/500", "GET", None), ("/503", "POST", None), ("/503", "PUT", b"a")):
+                assert {fetch(port, path, method, body=body).body for _ in range(2)} == {b"busy", b"free"}
+
+
+def test_the_question_of_a_forwarded_authentication_has_its_own_host_and_headers(site):
+    site = site('rules.forward_auth = { service = "api", host = "auth.internal", headers.X-Key = "ours" }')
+    passed = site.seen(Host="shop.test", X_Key="forged")
+    asked = site.api.requests[-1].headers
+    assert (asked["Host"], asked["X-Forwarded-Host"], asked.get_all("X-Key")) == ("auth.internal", "shop.test", ["ours"])
+    assert (passed.headers["Host"], passed.headers["X-Key"]) == ("shop.test", "forged")
 
 
 def test_one_line_sends_clients_to_https(site):
@@ -144,7 +196,7 @@ def test_a_rewrite_keeps_the_query_and_the_encoding(site):
         "/users/7/a%3Fb?c": "/people/a%3Fb?id=7&c", "/find/a&admin=1?dropped": "/search?q=a%26admin%3D1", "/files/a": "/public/a",
     }
     assert {path: site.seen(path).path for path in expected} == expected
-    assert {site.get(path).status for path in ("/files../secret", "/files%2e%2E/secret", "/files..;/secret", "/strip/../secret")} == {400}
+    assert {site.get(path).status for path in ("/files../secret", "/files%2e%2E/secret", "/files..;/secret", "/strip/%2e%2e/secret")} == {400}
 
 
 def test_the_headers_of_a_request_change_in_the_order_service_route_service(site):
@@ -189,7 +241,7 @@ def test_the_headers_of_a_response_change_also_in_the_proxys_own(site):
     site = site(f"""rules.response_headers = {{ Report-To = '{report}', Server = false, X-A = "rule", Link.add = ["<a>", "<b>"] }}
         routes = [{{ path = "/old", rules.redirect = "/" }}]""")
     site.web.answer = lambda request: None if request.path == "/broken" else Response(headers={"X-A": "target", "Link": "<t>"})
-    answers = [site.get(path, Host="a") for path in ("/", "/old", "/broken", "//old")]
+    answers = [site.get(path, Host="a") for path in ("/", "/old", "/broken", "/%2Fold")]
     assert [each.status for each in answers] == [200, 302, 502, 400]
     for each in answers:
         assert (each.headers["report-to"], each.headers["server"], each.headers.get_all("x-a")) == (report.replace("{host}", "a"), None, ["rule"])
@@ -357,3 +409,11 @@ def test_rules_work_in_a_cluster_and_read_back_as_they_were_written(binary, fold
         operator.do("service update web --set", 'rules.response_headers.X-Frame-Options="DENY"')
         until("the proxy follows", lambda: fetch(port).headers["x-frame-options"] == "DENY")
         assert origin.requests[-1].headers["x-a"] == HOST
+
+
+def test_service_show_prints_routes_and_rules_without_their_secrets(binary, folder):
+    cluster = Cluster(binary, folder, 1).up()
+    routes = 'routes=[{ host = "a.test", path = "/api", rules.rewrite = "{rest}" }, { rules.answer = { status = 404 } }]'
+    cluster.quorate("service", "create", "web", "--listen", f"{HOST}:80", "--set", routes, "--set", 'rules.request_headers.X-Key="secret"')
+    shown = cluster.quorate("service", "show", "web").splitlines()
+    assert shown[2:5] == ["rules: request_headers", "route 1: host a.test, path /api -> rewrite {rest}", "route 2: all -> answer 404"]

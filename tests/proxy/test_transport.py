@@ -418,6 +418,16 @@ def test_tls_to_targets_checks_both_sides(binary, ca):
             assert [fetch(port).status for port in ports] == [status for _, _, status in cases]
 
 
+def test_a_target_whose_own_certificate_is_trusted_may_have_any_name(binary, ca):
+    ca.issue("target", hosts="DNS:elsewhere.test")
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.load_cert_chain(ca.cert("target"), ca.key("target"))
+    trusted = {free_port(): file for file in (ca.cert("target"), ca.cert(), ca.cert("server"))}
+    with Origin(tls=context) as origin:
+        with Proxy(binary, "".join(service(f"s{port}", port, [origin.address], f'target_tls.ca = "{file}"') for port, file in trusted.items())):
+            assert [fetch(port).status for port in trusted] == [200, 502, 502]
+
+
 def test_tls_on_both_sides_of_tcp_carries_everything_and_the_server_name(binary, ca):
     outer, middle, inner, sent = free_port(), free_port(), free_port(), os.urandom(2_000_000)
     with TcpServer(lambda c: c.sendall(read_all(c))) as target:

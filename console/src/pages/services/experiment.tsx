@@ -98,6 +98,8 @@ function Verdict({ comparison }: Group) {
     <>
       <Badge tone={VERDICTS[comparison.verdict]}>{comparison.verdict.replaceAll("-", " ")}</Badge>
       {difference("errors", comparison.errors, 100, "points")}
+      {difference("refusals", comparison.refusals, 100, "points")}
+      {difference("redirects", comparison.redirects, 100, "points")}
       {difference("p50", comparison.p50_ms, 1, "ms")}
       {difference("p99", comparison.p99_ms, 1, "ms")}
     </>

@@ -6,6 +6,7 @@
 //! | no proxy has a working target of the group | worse |
 //! | more than `FailingMax` of its targets have failed, and a larger share than of the baseline | worse |
 //! | it has more errors, or a latency that is higher by more than `LatencyMarginMs` | worse |
+//! | it has more refusals or redirects, by more than `StatusMarginPoints` | worse |
 //! | the requests do not rule out that it has `RuleOutPoints` more errors | too few requests |
 //! | otherwise | as the experiment says |
 
@@ -29,6 +30,8 @@ use crate::{Groups, divide_alike, failure, groups_in, invalid_parameter, other_g
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest that one call measures.
 const SECONDS_MAX: f64 = 3600.0;
+/// The default of `StatusMarginPoints`. A release may well move or remove some pages.
+const STATUS_MARGIN_POINTS: f64 = 2.0;
 /// How many failing targets a reason names.
 const NAMED_MAX: usize = 3;
 
@@ -46,6 +49,7 @@ struct Parameters {
     rule_out_points: Option<f64>,
     #[serde(default)]
     latency_margin_ms: f64,
+    status_margin_points: Option<f64>,
     #[serde(default)]
     failing_max: usize,
 }
@@ -90,8 +94,12 @@ impl Parameters {
         if !(0.0..=SECONDS_MAX).contains(&self.seconds) {
             return Err(format!("`Seconds` is 0 to {SECONDS_MAX}: to measure longer, pass `Tally` to another call"));
         }
-        if self.rule_out_points.is_some_and(|points| points <= 0.0) || self.latency_margin_ms < 0.0 {
-            return Err("`RuleOutPoints` must be above 0, and `LatencyMarginMs` at least 0".to_owned());
+        if self.rule_out_points.is_some_and(|points| points <= 0.0)
+            || self.latency_margin_ms.min(self.status_margin_points.unwrap_or(0.0)) < 0.0
+        {
+            return Err(
+                "`RuleOutPoints` must be above 0, and `LatencyMarginMs` and `StatusMarginPoints` at least 0".to_owned()
+            );
         }
         Ok(())
     }
@@ -137,6 +145,16 @@ impl Parameters {
             let fails = if group.counts.abandoned > group.counts.errors { "does not answer" } else { "fails" };
             return (Verdict::Worse, format!("{name} {fails} {own:.2} % of its requests, and {other} {usual:.2} %"));
         }
+        let (own, usual) = (&group.counts, &baseline.counts);
+        for (verb, difference, counts) in [
+            ("refuses", comparison.refusals, [own.refusals, usual.refusals]),
+            ("redirects", comparison.redirects, [own.redirects, usual.redirects]),
+        ] {
+            if difference.is_some_and(|it| 100.0 * it.low > self.status_margin_points.unwrap_or(STATUS_MARGIN_POINTS)) {
+                let [own, usual] = [100.0 * own.share(counts[0]), 100.0 * usual.share(counts[1])];
+                return (Verdict::Worse, format!("{name} {verb} {own:.2} % of its requests, and {other} {usual:.2} %"));
+            }
+        }
         for (measure, difference) in [("p50", comparison.p50_ms), ("p99", comparison.p99_ms)] {
             if let Some(Difference { observed, .. }) = difference.filter(|it| it.low > self.latency_margin_ms) {
                 return (Verdict::Worse, format!("{measure} of {name} is {observed:.2} ms above that of {other}"));
@@ -166,6 +184,7 @@ fn described(tally: &Tally, comparison: &Comparison, verdict: Verdict, reason: &
         let [p50, p99] = [0.5, 0.99].map(|share| Some(counts.latency.quantile(share)?.as_micros() as f64 / 1e3));
         json!({
             "Name": name, "Requests": counts.requests, "Errors": counts.errors, "P50Ms": p50, "P99Ms": p99,
+            "Refusals": counts.refusals, "Redirects": counts.redirects,
             "Abandoned": counts.abandoned, "FailingTargets": failing.len(),
         })
     };
@@ -184,6 +203,8 @@ fn described(tally: &Tally, comparison: &Comparison, verdict: Verdict, reason: &
         "Baseline": side(&tally.baseline),
         "Differences": {
             "ErrorPoints": interval(comparison.errors, 100.0),
+            "RefusalPoints": interval(comparison.refusals, 100.0),
+            "RedirectPoints": interval(comparison.redirects, 100.0),
             "P50Ms": interval(comparison.p50_ms, 1.0),
             "P99Ms": interval(comparison.p99_ms, 1.0),
         },
@@ -219,6 +240,17 @@ mod tests {
         assert_eq!(against_usual(side("new", 500, 25, 2)), Verdict::Worse);
         assert_eq!(against_usual(side("new", 500, 0, 6)), Verdict::NoDifferenceShown, "that is within the margin");
         assert_eq!(against_usual(side("new", 500, 0, 12)), Verdict::Worse);
+    }
+
+    #[test]
+    fn more_refusals_or_redirects_than_the_baseline_has_are_worse() {
+        let mixed = |name, refusals, redirects| {
+            let side = side(name, 1000, 0, 2);
+            Side { counts: Counts { refusals, redirects, ..side.counts.clone() }, ..side }
+        };
+        let against_usual = |refusals, redirects| verdict(mixed("new", refusals, redirects), mixed("old", 100, 300), 1);
+        assert_eq!([against_usual(110, 290), against_usual(0, 0)], [Verdict::NoDifferenceShown; 2]);
+        assert_eq!([against_usual(400, 0), against_usual(0, 1000)], [Verdict::Worse; 2]);
     }
 
     #[test]

@@ -24,6 +24,8 @@ use crate::{Certificate, Error, HANDSHAKE_TIMEOUT, Identity, Stream, Trust};
 pub enum Servers {
     /// Those with a trusted certificate for the host that was dialled.
     Named(Trust),
+    /// The same, and those whose own certificate is one of the trusted ones, whatever its names.
+    NamedOrListed(Trust),
     /// Those with a trusted certificate for any name. The caller checks [`Stream::peer_certificate`].
     Trusted(Trust),
     /// The same, where the server sends the CA in its chain, and the client knows only the CA's [`Certificate::fingerprint`].
@@ -124,7 +126,10 @@ impl ServerCertVerifier for Servers {
     ) -> Result<ServerCertVerified, rustls::Error> {
         let verify = |trust: &Trust| trust.verify(Chain { leaf, intermediates }, KeyUsage::server_auth(), now);
         match self {
-            Self::Named(trust) => verify(trust).and_then(|()| chain::verify_name(leaf, name))?,
+            Self::NamedOrListed(trust) if trust.lists(leaf) => verify(trust)?,
+            Self::Named(trust) | Self::NamedOrListed(trust) => {
+                verify(trust).and_then(|()| chain::verify_name(leaf, name))?
+            }
             Self::Trusted(trust) => verify(trust)?,
             Self::Pinned(fingerprint) => {
                 let sent = intermediates.iter().filter_map(|der| Certificate::from_der(der).ok());

@@ -62,6 +62,11 @@ impl Trust {
         Self { roots: Arc::new(roots), certificates: Arc::default(), revoked: Arc::default() }
     }
 
+    /// Whether this very certificate is trusted.
+    pub(crate) fn lists(&self, der: &[u8]) -> bool {
+        self.certificates.iter().any(|trusted| trusted.der[..] == *der)
+    }
+
     /// Refuses the certificates in a file with revocation lists, in PEM or DER.
     ///
     /// # Errors

@@ -20,6 +20,8 @@ use core::{iter, mem};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
 
+use crate::ejection::Comparison;
+use crate::peers::Peers;
 use crate::pool::Pool;
 use crate::queue::{Lane, SurgeQueue, Waiting};
 use crate::rendezvous::winner;
@@ -40,6 +42,7 @@ pub struct Balancer {
     pools: Vec<Pool>,
     /// The slot of each key, if the service has affinity.
     by_key: BTreeMap<u64, Slot>,
+    peers: Peers,
     queue: SurgeQueue,
     decisions: VecDeque<(Waiter, Result<Place, Refusal>)>,
     random: Xoshiro256PlusPlus,
@@ -61,6 +64,8 @@ pub struct Slot(u32);
 #[must_use]
 pub struct Place {
     slot: Slot,
+    /// A hash of what the request asks for. Answers to the same page can be compared.
+    pub page: u32,
     started: Duration,
     is_answered: bool,
 }
@@ -74,6 +79,7 @@ impl Balancer {
             targets: Vec::new(),
             pools: Vec::new(),
             by_key: BTreeMap::new(),
+            peers: Peers::default(),
             queue: SurgeQueue::default(),
             decisions: VecDeque::new(),
             random: Xoshiro256PlusPlus::seed_from_u64(seed),
@@ -246,7 +252,23 @@ impl Balancer {
         if mem::replace(&mut place.is_answered, true) {
             return;
         }
-        self.change(place.slot, now, |target, settings, now| target.on_outcome(outcome, place.started, settings, now));
+        let peers = if outcome == Outcome::BadAnswer { self.compare(place) } else { Comparison::default() };
+        self.change(place.slot, now, |target, settings, now| {
+            target.on_outcome(outcome, peers, place.started, settings, now)
+        });
+        if outcome == Outcome::Success {
+            self.peers.on_success(place.slot, place.page, self.now);
+        } else if outcome == Outcome::BadAnswer
+            && self.targets[place.slot.index()].ejection.is_suspect(&self.settings.outliers)
+        {
+            self.peers.suspect = Some(place.slot);
+        }
+    }
+
+    fn compare(&self, &Place { slot, page, .. }: &Place) -> Comparison {
+        let peer =
+            self.peers.latest.filter(|(peer, _)| *peer != slot && self.targets[peer.index()].ejection.is_clear());
+        Comparison { page, peer_served: self.peers.served(page, slot), peer_succeeded: peer.map(|(_, at)| at) }
     }
 
     /// Frees a place.
@@ -389,6 +411,7 @@ impl Balancer {
                 let leaves_at_once = other.filter(|_| wish.avoid.len() >= TRIES_IN_GROUP_MAX);
                 leaves_at_once
                     .and_then(|other| self.choose(other, wish))
+                    .or_else(|| self.choose_beside_suspect(pool, wish))
                     .or_else(|| self.choose(pool, wish))
                     .or_else(|| self.pools[pool].spare(wish.avoid, &self.targets, &self.settings, self.now))
                     .or_else(|| self.choose(other?, wish))
@@ -398,7 +421,7 @@ impl Balancer {
         let Some(slot) = slot else { return Ok(None) };
         self.targets[slot.index()].on_request(&self.settings, self.now);
         self.refresh(slot);
-        Ok(Some(Place { slot, started: self.now, is_answered: false }))
+        Ok(Some(Place { slot, page: 0, started: self.now, is_answered: false }))
     }
 
     fn choose(&mut self, pool: usize, wish: &Wish) -> Option<Slot> {
@@ -411,6 +434,14 @@ impl Balancer {
         let known = self.targets.len();
         wish.avoid.iter().filter(|slot| slot.index() < known).for_each(|&slot| self.refresh(slot));
         chosen
+    }
+
+    fn choose_beside_suspect(&mut self, pool: usize, wish: &Wish) -> Option<Slot> {
+        let is_here = |slot: &mut Slot| {
+            wish.avoid.is_empty() && self.targets[slot.index()].seat.is_some_and(|seat| seat.0 == pool)
+        };
+        let suspect = self.peers.suspect.take_if(is_here)?;
+        self.choose(pool, &Wish { avoid: &[suspect], ..*wish })
     }
 
     fn serve_queue(&mut self) {

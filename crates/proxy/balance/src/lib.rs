@@ -13,6 +13,7 @@
 //! | `stand_in`     | when one group takes the requests of another                      |
 //! | `target`       | one target: whether it may have a request, and its slow start     |
 //! | `ejection`     | takes a target out that keeps failing, and tries it again         |
+//! | `peers`        | what the other targets answer well                                |
 //! | `admission`    | what a target announces about itself                              |
 //! | `peak_ewma`    | how slow a target has been lately                                 |
 //! | `rendezvous`   | which target owns a key                                           |
@@ -26,6 +27,7 @@ mod admission;
 mod balancer;
 mod ejection;
 mod peak_ewma;
+mod peers;
 mod pool;
 mod queue;
 mod rendezvous;

@@ -15,7 +15,8 @@
 //! ejections would only overload the rest. So the pool then uses those targets too. Targets that refuse connections are used only when
 //! there is no other, and targets that fail their health checks never.
 //!
-//! Backups are used in place of the other targets while the best backup has a better standing than the best of those.
+//! Backups are used in place of the other targets while the best backup has a better standing than the best of those. Bad answers
+//! alone turn nobody to a backup, and leave no pool without a target.
 //!
 //! Sources: Waldspurger and Weihl, "Stride Scheduling", 1995; Mitzenmacher, "The Power of Two Choices in Randomized Load Balancing",
 //! 2001; Mirrokni, Thorup and Zadimoghaddam, "Consistent Hashing with Bounded Loads", 2018.
@@ -124,7 +125,7 @@ impl Pool {
             census[member.standing as usize] -= 1;
             census[standing as usize] += 1;
             member.standing = standing;
-            if self.trust != self.affordable_trust(settings.outliers.panic_percent) {
+            if self.trust != self.affordable_trust(targets, settings) {
                 return self.refresh_all(targets, settings, now);
             }
         }
@@ -138,27 +139,35 @@ impl Pool {
             member.standing = target.standing();
             self.census[usize::from(target.settings.is_backup)][member.standing as usize] += 1;
         }
-        self.trust = self.affordable_trust(settings.outliers.panic_percent);
+        self.trust = self.affordable_trust(targets, settings);
         (0..self.members.len()).for_each(|position| self.enter(position, targets, settings, now));
     }
 
-    fn affordable_trust(&self, panic_percent: u32) -> Trust {
+    fn affordable_trust(&self, targets: &[TrackedTarget], settings: &Settings) -> Trust {
         let [others, backups] = self.census;
         let best = |census: Census| census.iter().position(|&count| count > 0).unwrap_or(Standing::Out as usize);
         // A first check is over in a moment, so the pool does not turn to its backups for that time.
         let awaits_check = !self.trust.uses_backups && others[Standing::Unchecked as usize] > 0;
-        let uses_backups = best(backups) < best(others) && !awaits_check;
+        let has_answers = best(others) <= Standing::Worse as usize;
+        let uses_backups = best(backups) < best(others) && !has_answers && !awaits_check;
+        let all = self.members.iter().map(|member| &targets[member.slot.index()]);
+        let turns = all.filter(|target| target.settings.is_backup).map(|target| (target.standing(), target.rank()));
         Trust {
-            worst: self.affordable_standing(if uses_backups { backups } else { others }, panic_percent),
+            worst: self
+                .affordable_standing(if uses_backups { backups } else { others }, settings.outliers.panic_percent),
             uses_backups,
-            needs_backups: best(backups) < Standing::Out as usize && others[Standing::Good as usize] == 0,
+            needs_backups: best(backups) < Standing::Out as usize && !has_answers,
+            backup: settings.uses_one_backup.then(|| turns.min()).flatten(),
         }
     }
 
     fn affordable_standing(&self, census: Census, panic_percent: u32) -> Standing {
-        let [good, failing, unchecked, ..] = census.map(|count| count as u64);
-        if good * 100 < (good + failing) * u64::from(panic_percent) {
+        let [good, worse, failing, unchecked, ..] = census.map(|count| count as u64);
+        let are_too_few = |count| count * 100 < (good + worse + failing) * u64::from(panic_percent);
+        if are_too_few(good + worse) {
             Standing::Failing
+        } else if worse > 0 && (good == 0 || are_too_few(good)) {
+            Standing::Worse
         } else if good + failing == 0 && unchecked > 0 {
             Standing::Unchecked
         } else if good + failing == 0 && panic_percent > 0 && !self.has_stand_in {
@@ -229,7 +238,8 @@ impl Pool {
             return None;
         }
         let good = untried().filter(|member| member.standing == Standing::Good).map(|member| member.slot);
-        let free = good.filter(|slot| targets[slot.index()].has_room(settings, now));
+        let free = good
+            .filter(|slot| targets[slot.index()].has_room(settings, now) && targets[slot.index()].has_turn(self.trust));
         free.min_by_key(|slot| targets[slot.index()].in_flight)
     }
 

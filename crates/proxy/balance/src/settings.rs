@@ -18,6 +18,8 @@ pub struct Settings {
     pub queue: Queue,
     /// What happens to targets that fail.
     pub outliers: Outliers,
+    /// Whether only the first backup that works is used.
+    pub uses_one_backup: bool,
     /// How long a new or healed target takes to reach its whole weight.
     pub slow_start: Duration,
     /// Whether health checks run. If so, a target that is added waits for its first one.

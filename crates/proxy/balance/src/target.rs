@@ -3,10 +3,11 @@
 //! The operator, the health checks, the target's answers and its announcements each have a say. [`TrackedTarget::standing`] sums them up as
 //! how far the target can be trusted, and the pool decides how much trust it can afford to ask for.
 
+use core::cmp::Reverse;
 use core::time::Duration;
 
 use crate::admission::{Admission, lower};
-use crate::ejection::Ejection;
+use crate::ejection::{Comparison, Ejection};
 use crate::peak_ewma::PeakEwma;
 use crate::{Policy, Settings, TargetSettings, TargetState};
 
@@ -32,7 +33,9 @@ pub enum Health {
 pub enum Outcome {
     /// The target served it.
     Success,
-    /// The target answered with an error of its own, too late, or not at all.
+    /// The target answered with an error of its own.
+    BadAnswer,
+    /// The target answered too late, unreadably, or not at all.
     Error,
     /// No connection to the target could be made.
     Unreachable,
@@ -60,7 +63,9 @@ pub struct Status {
 pub(crate) enum Standing {
     #[default]
     Good,
-    /// Ejected for its answers, which bad requests can cause.
+    /// Ejected for its answers. It is still better than a backup, or than none.
+    Worse,
+    /// Ejected for giving no answers, which bad requests can cause.
     Failing,
     Unchecked,
     /// Ejected for refusing connections.
@@ -78,7 +83,12 @@ pub(crate) struct Trust {
     pub uses_backups: bool,
     /// Whether the pool has backups, and none of its other targets is good. Only then does an ejected backup get trial requests.
     pub needs_backups: bool,
+    /// If backups serve one at a time: the standing and the rank of the one whose turn it is.
+    pub backup: Option<(Standing, Rank)>,
 }
+
+/// Orders backups by weight, and then by their position in the pool.
+pub(crate) type Rank = (Reverse<u32>, usize);
 
 #[derive(Debug, Default)]
 pub(crate) struct TrackedTarget {
@@ -111,10 +121,17 @@ impl TrackedTarget {
         self.ejection.on_request(&settings.outliers, now);
     }
 
-    pub fn on_outcome(&mut self, outcome: Outcome, started: Duration, settings: &Settings, now: Duration) {
+    pub fn on_outcome(
+        &mut self,
+        outcome: Outcome,
+        peers: Comparison,
+        started: Duration,
+        settings: &Settings,
+        now: Duration,
+    ) {
         self.unanswered -= 1;
         let was_ejected = self.ejection.ejected().is_some();
-        self.ejection.on_outcome(outcome, started, &settings.outliers, now);
+        self.ejection.on_outcome(outcome, peers, started, &settings.outliers, now);
         if outcome == Outcome::Success {
             self.admission.on_response(started);
         }
@@ -153,6 +170,7 @@ impl TrackedTarget {
             _ if self.is_draining() || self.health == Health::Down || self.admission.is_withdrawn() => Standing::Out,
             None if self.awaits_check => Standing::Unchecked,
             None => Standing::Good,
+            Some((Outcome::BadAnswer, _)) if !self.awaits_check => Standing::Worse,
             Some((Outcome::Error, _)) if !self.awaits_check => Standing::Failing,
             Some(_) => Standing::Unreachable,
         }
@@ -160,7 +178,16 @@ impl TrackedTarget {
 
     /// Whether its pool counts on it.
     pub fn is_used(&self, trust: Trust) -> bool {
-        self.settings.is_backup == trust.uses_backups && self.standing() <= trust.worst
+        self.settings.is_backup == trust.uses_backups && self.standing() <= trust.worst && self.has_turn(trust)
+    }
+
+    /// False for a backup that waits for another one.
+    pub fn has_turn(&self, trust: Trust) -> bool {
+        !self.settings.is_backup || trust.backup.is_none_or(|(_, turn)| self.rank() == turn)
+    }
+
+    pub fn rank(&self) -> Rank {
+        (Reverse(self.settings.weight), self.seat.map_or(0, |(_, position)| position))
     }
 
     /// Whether it may have new clients, if it has room.
@@ -190,7 +217,9 @@ impl TrackedTarget {
     }
 
     fn is_needed(&self, trust: Trust) -> bool {
-        !self.settings.is_backup || trust.needs_backups
+        // An earlier backup may get its turn back by a trial, and so may any while none answers.
+        let is_later = trust.backup.is_some_and(|(standing, turn)| standing <= Standing::Worse && self.rank() > turn);
+        !self.settings.is_backup || trust.needs_backups && !is_later
     }
 
     fn lacks_check(&self, settings: &Settings) -> bool {
@@ -231,14 +260,14 @@ impl TrackedTarget {
             _ if self.is_standby() => TargetState::Standby,
             Standing::Out => TargetState::NotReady,
             _ if self.admission.paused_until().is_some() => TargetState::NotReady,
-            Standing::Failing | Standing::Unreachable => TargetState::Ejected,
+            Standing::Worse | Standing::Failing | Standing::Unreachable => TargetState::Ejected,
             Standing::Unchecked => TargetState::Unchecked,
             Standing::Good if self.lacks_check(settings) => TargetState::Unchecked,
             Standing::Good if self.started.is_some() => TargetState::Starting,
             Standing::Good => TargetState::Up,
         };
         let is_checked = (!self.awaits_check || trust.worst >= Standing::Unchecked) && !self.lacks_check(settings);
-        let is_trusted = is_checked && (!self.settings.is_backup || trust.uses_backups);
+        let is_trusted = is_checked && (!self.settings.is_backup || trust.uses_backups) && self.has_turn(trust);
         Status {
             state,
             health: self.health,

@@ -68,6 +68,9 @@ pub struct Options {
     /// The folders below which Unix sockets may be targets, separated by commas [default: none with a cluster, otherwise all].
     #[arg(long, value_name = "FOLDER", value_delimiter = ',')]
     socket_dirs: Vec<PathBuf>,
+    /// The folders below which programs may be health checks, separated by commas [default: none with a cluster, otherwise all].
+    #[arg(long, value_name = "FOLDER", value_delimiter = ',')]
+    check_dirs: Vec<PathBuf>,
     /// A folder for what the proxy needs after a restart [default: $STATE_DIRECTORY, or ~/.local/state/quorate/proxy].
     #[arg(long, value_name = "FOLDER")]
     state: Option<PathBuf>,
@@ -86,10 +89,15 @@ impl Options {
 
     fn over(&self, file: ProxySettings) -> ProxySettings {
         let everywhere = Vec::from_iter(self.is_standalone().then(|| PathBuf::from("/")));
-        let socket_dirs =
-            [self.socket_dirs.clone(), file.socket_dirs, everywhere].into_iter().find(|folders| !folders.is_empty());
+        let allowed = |flag: &Vec<PathBuf>, of_file| {
+            [flag.clone(), of_file, everywhere.clone()]
+                .into_iter()
+                .find(|folders| !folders.is_empty())
+                .unwrap_or_default()
+        };
         ProxySettings {
-            socket_dirs: socket_dirs.unwrap_or_default(),
+            socket_dirs: allowed(&self.socket_dirs, file.socket_dirs),
+            check_dirs: allowed(&self.check_dirs, file.check_dirs),
             threads: self.threads.or(file.threads),
             admin: self.admin.or(file.admin),
             dns: self.dns.or(file.dns),
@@ -164,8 +172,10 @@ async fn serve(options: Options) -> Result<(), Error> {
 }
 
 fn check(catalog: &Catalog, settings: &ProxySettings) -> Result<(), Vec<Problem>> {
-    let mut problems = catalog.problems();
-    problems.extend(crate::server::sockets::confine(&mut catalog.clone(), settings));
+    let mut confined = catalog.clone();
+    let forbidden = crate::server::sockets::confine(&mut confined, settings);
+    let mut problems = if forbidden.is_empty() { confined.problems() } else { catalog.problems() };
+    problems.extend(forbidden);
     problems.extend(crate::certificates::without_folder(catalog, settings));
     problems
         .extend(catalog.services.iter().filter_map(|(name, service)| Draft::new(name, service.clone(), None).err()));

@@ -1,9 +1,10 @@
-//! The verdict of an experiment: whether a group has more errors or higher latency than the baseline, and how sure that is.
+//! The verdict of an experiment: whether a group has more errors, refusals or redirects than the baseline, or higher latency, and how
+//! sure that is.
 //!
 //! People watch a canary and stop when they see something. An ordinary 95 % interval is then wrong far more often than one time in
 //! twenty, because each look is another chance. So these intervals are wide enough to hold at all looks together:
 //!
-//! 1. The 5 % are divided among three measures and all compared groups (Bonferroni).
+//! 1. The 5 % are divided among five measures and all compared groups (Bonferroni).
 //! 2. A boundary that grows slowly with the number of requests takes the place of the normal quantile (Robbins's normal mixture).
 //! 3. An interval for a share has the values whose likelihood ratio is within that boundary. Unlike the normal approximation, this
 //!    does not condemn a small group for a single error.
@@ -37,6 +38,10 @@ pub struct Comparison {
     pub verdict: Verdict,
     /// Of the share of errors and abandoned attempts, from -1 to 1. Each difference is `None` while there are too few requests for it.
     pub errors: Option<Difference>,
+    /// Of the share of refusals, such as 404. Fewer make no group better: it may have stopped checking its clients.
+    pub refusals: Option<Difference>,
+    /// The same for redirects.
+    pub redirects: Option<Difference>,
     /// Of the median latency, in milliseconds.
     pub p50_ms: Option<Difference>,
     /// Of the 99th percentile, in milliseconds.
@@ -72,27 +77,41 @@ pub struct Difference {
 /// Compares a group with the baseline. `group_count` is how many groups are compared with it.
 pub fn compare(baseline: &Counts, group: &Counts, group_count: usize) -> Comparison {
     if baseline.attempts().min(group.attempts()) < REQUESTS_MIN {
-        return Comparison { verdict: Verdict::TooFewRequests, errors: None, p50_ms: None, p99_ms: None };
+        return Comparison {
+            verdict: Verdict::TooFewRequests,
+            errors: None,
+            refusals: None,
+            redirects: None,
+            p50_ms: None,
+            p99_ms: None,
+        };
     }
-    let alpha = FALSE_ALARMS / (3 * group_count.max(1)) as f64;
-    let (base, own) = (error_rate(baseline, alpha), error_rate(group, alpha));
-    let observed = own.value - base.value;
-    let errors = Some(Difference {
-        observed,
-        low: observed - (own.value - own.low).hypot(base.high - base.value),
-        high: observed + (own.high - own.value).hypot(base.value - base.low),
-    });
+    let alpha = FALSE_ALARMS / (5 * group_count.max(1)) as f64;
+    let difference = |share: &dyn Fn(&Counts) -> f64| {
+        let [base, own] = [baseline, group].map(|counts| rate(share(counts), counts.attempts(), alpha));
+        let observed = own.value - base.value;
+        Some(Difference {
+            observed,
+            low: observed - (own.value - own.low).hypot(base.high - base.value),
+            high: observed + (own.high - own.value).hypot(base.value - base.low),
+        })
+    };
+    let errors = difference(&Counts::failed_share);
+    let refusals = difference(&|counts| counts.share(counts.refusals));
+    let redirects = difference(&|counts| counts.share(counts.redirects));
     let [p50_ms, p99_ms] = [0.5, 0.99].map(|share| {
         let (base, own) = (percentile(&baseline.latency, share, alpha)?, percentile(&group.latency, share, alpha)?);
         Some(Difference { observed: own.value - base.value, low: own.low - base.high, high: own.high - base.low })
     });
-    let any = |is_so: fn(&Difference) -> bool| [errors, p50_ms, p99_ms].iter().flatten().any(is_so);
-    let verdict = match (any(|difference| difference.low > 0.0), any(|difference| difference.high < 0.0)) {
+    let is_worse =
+        [errors, refusals, redirects, p50_ms, p99_ms].iter().flatten().any(|difference| difference.low > 0.0);
+    let is_better = [errors, p50_ms, p99_ms].iter().flatten().any(|difference| difference.high < 0.0);
+    let verdict = match (is_worse, is_better) {
         (true, _) => Verdict::Worse,
         (false, true) => Verdict::Better,
         (false, false) => Verdict::NoDifferenceShown,
     };
-    Comparison { verdict, errors, p50_ms, p99_ms }
+    Comparison { verdict, errors, refusals, redirects, p50_ms, p99_ms }
 }
 
 /// A measure of one group, with its interval.
@@ -102,9 +121,8 @@ struct Estimate {
     high: f64,
 }
 
-fn error_rate(counts: &Counts, alpha: f64) -> Estimate {
-    let value = counts.failed_share();
-    let limit = divergence_max(counts.attempts(), alpha);
+fn rate(value: f64, attempts: u64, alpha: f64) -> Estimate {
+    let limit = divergence_max(attempts, alpha);
     let [low, high] = [0.0, 1.0].map(|end| furthest(value, end, |rate| divergence(value, rate) <= limit));
     Estimate { value, low, high }
 }

@@ -124,7 +124,11 @@ impl File {
             let towards_clients = service.tls.iter_mut().flat_map(|tls| tls.paths());
             let of_routes = service.routes.iter_mut().flat_map(|route| route.rules.paths());
             let of_rules = service.rules.paths().chain(of_routes);
-            towards_clients.chain(service.target_tls.iter_mut().flat_map(|tls| tls.paths())).chain(of_rules)
+            let of_check = service.health.iter_mut().flat_map(|health| &mut health.ca);
+            towards_clients
+                .chain(of_check)
+                .chain(service.target_tls.iter_mut().flat_map(|tls| tls.paths()))
+                .chain(of_rules)
         });
         for path in log.chain(&mut self.settings.takeover).chain(&mut self.settings.state).chain(of_services) {
             *path = directory.join(&path);

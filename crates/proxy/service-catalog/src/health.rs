@@ -1,5 +1,6 @@
 //! How a proxy asks targets whether they can serve.
 
+use std::path::{Component, PathBuf};
 use std::time::Duration;
 
 use quorate_timing::duration;
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::Protocol;
 use crate::text::{is_default, words};
 
-/// The longest path, host or gRPC service of a check.
+/// The longest text in a check.
 const TEXT_BYTES_MAX: usize = 1024;
 
 /// An active health check.
@@ -17,7 +18,7 @@ const TEXT_BYTES_MAX: usize = 1024;
 #[serde(default, deny_unknown_fields, expecting = "a table like { path = \"/health\" }")]
 pub struct Health {
     /// `http`: `GET` has a status from 200 to 399. `tcp`: the connection opens. `grpc`: `grpc.health.v1.Health/Check` answers `SERVING`.
-    /// Default: `http`; `tcp` for a TCP or UDP service, unless `path`, `host` or `status` is given.
+    /// Default: `http`; `tcp` for a TCP or UDP service, unless `path`, `host` or `status` is given; `tcp` with `send` or `expect`.
     #[serde(skip_serializing_if = "is_default")]
     pub kind: Option<HealthKind>,
     /// The path and query of an HTTP check. Default: `/`.
@@ -31,6 +32,21 @@ pub struct Health {
     /// The service that a gRPC check asks about. Default: the whole server.
     #[serde(skip_serializing_if = "is_default")]
     pub grpc_service: Option<String>,
+    /// What a TCP check sends. Default: nothing.
+    #[serde(skip_serializing_if = "is_default")]
+    pub send: Option<String>,
+    /// A text that the first 16 KiB of the answer to a TCP check must contain. Default: none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub expect: Option<String>,
+    /// [A program](../proxy/health-and-dns.md#run-a-program) that is run instead, and passes with the exit status 0. Default: none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub command: Option<PathBuf>,
+    /// The check has TLS of its own, in place of `target_tls`. Default: `false`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub tls: bool,
+    /// With `tls`: the authorities of the targets' certificates, whose names are not checked. Default: any certificate passes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ca: Option<PathBuf>,
     /// Another port on the target's host. Default: the target's own.
     #[serde(skip_serializing_if = "is_default")]
     pub port: Option<u16>,
@@ -57,6 +73,11 @@ impl Default for Health {
             host: None,
             status: None,
             grpc_service: None,
+            send: None,
+            expect: None,
+            command: None,
+            tls: false,
+            ca: None,
             port: None,
             interval,
             timeout,
@@ -70,7 +91,28 @@ impl Health {
     /// How to ask the targets of a service with this protocol.
     pub fn kind_for(&self, protocol: Protocol) -> HealthKind {
         let means_http = protocol.is_http() || self.path != "/" || self.host.is_some() || self.status.is_some();
-        self.kind.unwrap_or(if means_http { HealthKind::Http } else { HealthKind::Tcp })
+        self.kind.unwrap_or(if means_http && !self.converses() { HealthKind::Http } else { HealthKind::Tcp })
+    }
+
+    fn converses(&self) -> bool {
+        self.send.is_some() || self.expect.is_some()
+    }
+
+    fn check_command(&self) -> Result<(), String> {
+        let Some(command) = &self.command else { return Ok(()) };
+        if command.is_relative() || command.components().any(|part| part == Component::ParentDir) {
+            return Err(
+                "command is the absolute path of a program. With a cluster, the proxy needs its folder in --check-dirs"
+                    .to_owned(),
+            );
+        }
+        let Self { port, interval, timeout, rise, fall, .. } = *self;
+        if *self != (Self { command: self.command.clone(), port, interval, timeout, rise, fall, ..Self::default() }) {
+            return Err(
+                "a command is the whole check: beside it, write only port, interval, timeout, rise and fall".to_owned()
+            );
+        }
+        Ok(())
     }
 
     pub(crate) fn check(&self) -> Result<(), String> {
@@ -81,8 +123,18 @@ impl Health {
             (1..=TEXT_BYTES_MAX).contains(&text.len())
                 && text.chars().all(|sign| sign.is_ascii_alphanumeric() || signs.contains(sign))
         };
-        let kind = self.kind.unwrap_or(HealthKind::Http);
+        self.check_command()?;
+        let kind = self.kind_for(Protocol::Http);
         let wrong = [
+            (self.converses() && kind != HealthKind::Tcp, "send and expect need kind = \"tcp\""),
+            (
+                [&self.send, &self.expect]
+                    .into_iter()
+                    .flatten()
+                    .any(|text| !(1..=TEXT_BYTES_MAX).contains(&text.len())),
+                "send and expect have 1 to 1024 bytes",
+            ),
+            (self.ca.is_some() && !self.tls, "ca needs tls = true"),
             (
                 !self.path.starts_with('/') || !is_made_of(&self.path, "-._~!$&'()*+,;=:@/?%"),
                 "path must look like /health?full=1: begin it with /, and percent-encode spaces and other signs",

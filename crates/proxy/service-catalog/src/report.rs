@@ -160,6 +160,10 @@ pub struct Counts {
     pub requests: u64,
     /// Those that failed, also after the head of their response.
     pub errors: u64,
+    /// Those with a status 4xx, 501 or 505, or with a status of gRPC that is neither `OK` nor an error of the target.
+    pub refusals: u64,
+    /// Those with a status 3xx other than 304.
+    pub redirects: u64,
     /// Further attempts, whose client left while it waited for the head of the response.
     pub abandoned: u64,
     /// Of those that began well, the time from the choice of the target to the head of its response, or to the connection.
@@ -175,13 +179,20 @@ impl Counts {
 
     /// The share of attempts that gave their client no good answer. A target that hangs shows only in the abandoned ones.
     pub fn failed_share(&self) -> f64 {
-        (self.errors.saturating_add(self.abandoned) as f64 / self.attempts().max(1) as f64).min(1.0)
+        self.share(self.errors.saturating_add(self.abandoned))
+    }
+
+    /// What share of all attempts so many are.
+    pub fn share(&self, count: u64) -> f64 {
+        (count as f64 / self.attempts().max(1) as f64).min(1.0)
     }
 
     /// Adds other counts.
     pub fn merge(&mut self, other: &Self) {
         add(&mut self.requests, other.requests);
         add(&mut self.errors, other.errors);
+        add(&mut self.refusals, other.refusals);
+        add(&mut self.redirects, other.redirects);
         add(&mut self.abandoned, other.abandoned);
         self.latency.merge(&other.latency);
     }
@@ -193,6 +204,8 @@ impl Counts {
             Some((requests, errors)) => Self {
                 requests,
                 errors,
+                refusals: self.refusals.saturating_sub(earlier.refusals),
+                redirects: self.redirects.saturating_sub(earlier.redirects),
                 abandoned: self.abandoned.saturating_sub(earlier.abandoned),
                 latency: self.latency.since(&earlier.latency),
             },

@@ -2,21 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use regex::bytes::{Regex, RegexBuilder};
+use regex::bytes::Regex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::address::is_host_name;
-use crate::check_name;
 use crate::rules::{Matched, Rules};
 use crate::text::{is_default, is_token};
+use crate::{check_name, pattern};
 
-/// The most routes with a pattern in one service. Each has a cache in each thread.
+/// The most patterns in the routes of one service. Each has a cache in each thread.
 const PATTERNS_MAX: usize = 100;
-const PATTERN_BYTES_MAX: usize = 1 << 10;
-/// The size of a compiled pattern, which bounds the work for each byte of a path.
-const COMPILED_BYTES_MAX: usize = 64 << 10;
-const CACHE_BYTES_MAX: usize = 256 << 10;
 /// The most hosts, and the most methods, of one route.
 const LIST_LENGTH_MAX: usize = 100;
 
@@ -41,6 +37,15 @@ pub struct Route {
     /// Headers, in any case, with the exact values that they must have.
     #[serde(skip_serializing_if = "is_default")]
     pub headers: BTreeMap<String, String>,
+    /// Headers, each with a regular expression that is searched for in its value.
+    #[serde(skip_serializing_if = "is_default")]
+    pub header_patterns: BTreeMap<String, String>,
+    /// The same for cookies.
+    #[serde(skip_serializing_if = "is_default")]
+    pub cookie_patterns: BTreeMap<String, String>,
+    /// Parameters of the query, with the exact values that they must have when decoded.
+    #[serde(skip_serializing_if = "is_default")]
+    pub query: BTreeMap<String, String>,
     /// The service whose targets receive the request. Its own routes are not followed. Default: the route's own service.
     #[serde(skip_serializing_if = "is_default")]
     pub to: Option<String>,
@@ -55,6 +60,17 @@ impl Route {
         let Self { host, methods, path, pattern, headers, .. } = self;
         (host, methods, path, pattern, headers)
             == (&other.host, &other.methods, &other.path, &other.pattern, &other.headers)
+            && self.further_conditions() == other.further_conditions()
+    }
+
+    /// The conditions on headers by pattern, on cookies, and on the query.
+    pub(crate) fn further_conditions(&self) -> [&BTreeMap<String, String>; 3] {
+        [&self.header_patterns, &self.cookie_patterns, &self.query]
+    }
+
+    /// The headers that its conditions read.
+    pub(crate) fn header_names(&self) -> impl Iterator<Item = &String> {
+        self.headers.keys().chain(self.header_patterns.keys())
     }
 
     /// Whether the route is for `host`, which has no port and no final dot.
@@ -66,32 +82,22 @@ impl Route {
         self.host.is_empty() || self.host.iter().any(is_host)
     }
 
-    /// The compiled pattern. Its `.` matches every byte, or else `%0A` or `%FF` in a path would get round it.
+    /// The compiled pattern of the path.
     ///
     /// # Errors
     /// When it is not a regular expression, or too large.
     pub fn regex(&self) -> Result<Option<Regex>, String> {
-        let Some(pattern) = &self.pattern else { return Ok(None) };
-        if pattern.len() > PATTERN_BYTES_MAX {
-            return Err(format!("a pattern is longer than {PATTERN_BYTES_MAX} bytes: divide it among routes"));
-        }
-        let mut builder = RegexBuilder::new(pattern);
-        builder
-            .unicode(false)
-            .dot_matches_new_line(true)
-            .size_limit(COMPILED_BYTES_MAX)
-            .dfa_size_limit(CACHE_BYTES_MAX);
-        builder.build().map(Some).map_err(|error| {
-            let error = error.to_string();
-            let why = error.lines().last().unwrap_or_default().trim_start_matches("error: ").trim_end_matches('.');
-            format!("the pattern {pattern:?} cannot be used ({why}): correct or simplify it")
-        })
+        self.pattern.as_deref().map(pattern::compile).transpose()
     }
 
     /// Checks the routes of one service.
     pub(crate) fn check_all(routes: &[Self]) -> Result<(), String> {
-        if routes.iter().filter(|route| route.pattern.is_some()).count() > PATTERNS_MAX {
-            return Err(format!("more than {PATTERNS_MAX} routes have a pattern: use `path`, or join patterns with |"));
+        let count =
+            |route: &Self| route.pattern.iter().len() + route.header_patterns.len() + route.cookie_patterns.len();
+        if routes.iter().map(count).sum::<usize>() > PATTERNS_MAX {
+            return Err(format!(
+                "the routes have more than {PATTERNS_MAX} patterns: use `path`, or join patterns with |"
+            ));
         }
         routes.iter().zip(1..).try_for_each(|(route, number)| {
             route.check().map_err(|why| if routes.len() > 1 { format!("{why} (route {number})") } else { why })
@@ -117,6 +123,14 @@ impl Route {
             self.headers.iter().find(|(name, value)| !is_token(name) || value.contains(char::is_control))
         {
             return Err(format!("no request can have the header {name:?} with this value: remove the odd characters"));
+        }
+        for (name, pattern) in self.header_patterns.iter().chain(&self.cookie_patterns) {
+            if !is_token(name) {
+                return Err(format!(
+                    "no request can have a header or a cookie called {name:?}: remove the odd characters"
+                ));
+            }
+            pattern::compile(pattern)?;
         }
         let captures = self.regex()?.map_or(0, |regex| regex.captures_len() - 1);
         self.rules.check(Matched { has_rest: self.path.is_some(), captures })?;

@@ -73,6 +73,9 @@ pub struct Service {
     /// Default: none.
     #[serde(skip_serializing_if = "is_default")]
     pub affinity: Option<Affinity>,
+    /// `SameSite` of the cookies that `sticky` and `affinity` set: `lax`, `strict` or `none`. Default: `lax`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub cookie_same_site: SameSite,
     /// Requests or connections in flight from one proxy to each target. Default: no limit.
     #[serde(skip_serializing_if = "is_default")]
     pub connections_max: Option<u32>,
@@ -82,6 +85,9 @@ pub struct Service {
     /// When failing targets are left out.
     #[serde(skip_serializing_if = "is_default")]
     pub outliers: Outliers,
+    /// Which backups stand in: `all`, or only the `first` that works. Default: `all`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub backups: Backups,
     /// How long a new or recovered target takes to reach its weight. Default: `"0s"`.
     #[serde(with = "duration::stored", skip_serializing_if = "is_default")]
     #[schemars(with = "String")]
@@ -114,6 +120,9 @@ pub struct Service {
     /// How often a request is sent again where that is safe, up to 10. Default: `2`.
     #[serde(skip_serializing_if = "is_default")]
     pub retries: Retries,
+    /// Statuses, like `[502, 503]`, after which an idempotent request without a body is sent again. Default: none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub retry_statuses: Vec<u16>,
     /// How long each phase may take.
     #[serde(skip_serializing_if = "is_default")]
     pub timeouts: Timeouts,
@@ -153,6 +162,7 @@ impl Service {
             ("trusted_proxies", at_most(self.trusted_proxies.len(), TRUSTED_PROXIES_MAX)),
             ("client_address_header", self.check_client_address_header()),
             ("retries", at_most(self.retries.0 as usize, RETRIES_MAX as usize)),
+            ("retry_statuses", self.check_retry_statuses()),
             ("timeouts", self.timeouts.check()),
         ];
         let wrong = checks.into_iter().filter_map(|(key, check)| Some(Problem::new(name, key, check.err()?)));
@@ -213,6 +223,14 @@ impl Service {
         refuse(self.trusted_proxies.is_empty(), "it is believed only from trusted_proxies: list them")
     }
 
+    fn check_retry_statuses(&self) -> Result<(), String> {
+        refuse(
+            self.retry_statuses.iter().any(|status| !(400..600).contains(status)),
+            "write statuses from 400 to 599",
+        )?;
+        refuse(!self.retry_statuses.is_empty() && self.retries.0 == 0, "it has no effect with retries = 0")
+    }
+
     fn check_groups(&self) -> Result<(), String> {
         at_most(self.groups.len(), GROUPS_MAX)?;
         for (group, weight) in &self.groups {
@@ -235,6 +253,8 @@ impl Service {
             ("sticky", is_layer_4 && reads_requests(&self.sticky)),
             ("target_protocol", is_layer_4 && !is_default(&self.target_protocol)),
             ("trusted_proxies", is_layer_4 && !self.trusted_proxies.is_empty()),
+            ("retry_statuses", is_layer_4 && !self.retry_statuses.is_empty()),
+            ("cookie_same_site", is_layer_4 && !is_default(&self.cookie_same_site)),
             ("tls", is_udp && self.tls.is_some()),
             ("target_tls", is_udp && self.target_tls.is_some()),
             ("accept_proxy_protocol", is_udp && self.accept_proxy_protocol),
@@ -254,6 +274,30 @@ impl Default for Retries {
         Self(2)
     }
 }
+
+/// Which backups stand in for the other targets.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Backups {
+    /// All that work.
+    #[default]
+    All,
+    /// Only the first that works.
+    First,
+}
+words!(Backups { All = "all", First = "first" });
+
+/// With which requests from other sites a browser sends a cookie.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum SameSite {
+    /// When a link is followed.
+    #[default]
+    Lax,
+    /// With none.
+    Strict,
+    /// With all. Browsers take such a cookie only over HTTPS.
+    None,
+}
+words!(SameSite { Lax = "lax", Strict = "strict", None = "none" });
 
 /// What clients speak.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

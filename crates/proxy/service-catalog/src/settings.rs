@@ -40,6 +40,8 @@ pub struct ProxySettings {
     pub takeover: Option<PathBuf>,
     /// The folders below which [Unix sockets](../proxy/targets.md#unix-sockets) may be targets. Default: all; with a cluster, none.
     pub socket_dirs: Vec<PathBuf>,
+    /// The folders below which programs may be [health checks](../proxy/health-and-dns.md#run-a-program). Default: all; with a cluster, none.
+    pub check_dirs: Vec<PathBuf>,
     /// The folder for what a proxy needs after a restart, such as [the services of its cluster](../proxy/services.md#when-the-cluster-is-away).
     /// Default: `$STATE_DIRECTORY`, or `$XDG_STATE_HOME/quorate/proxy`, or `~/.local/state/quorate/proxy`.
     pub state: Option<PathBuf>,
@@ -58,6 +60,7 @@ impl Default for ProxySettings {
             drain_timeout: Duration::from_secs(30),
             takeover: None,
             socket_dirs: Vec::new(),
+            check_dirs: Vec::new(),
             state: None,
         }
     }
@@ -91,6 +94,9 @@ impl ProxySettings {
         }
         if self.socket_dirs.iter().any(|folder| folder.is_relative()) {
             return Err(("socket_dirs", "write absolute paths, like /run/apps".to_owned()));
+        }
+        if self.check_dirs.iter().any(|folder| folder.is_relative()) {
+            return Err(("check_dirs", "write absolute paths, like /etc/quorate/checks".to_owned()));
         }
         if self.clients_max == Some(0) {
             return Err(("clients_max", "write at least 1, or leave it out".to_owned()));

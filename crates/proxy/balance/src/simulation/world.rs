@@ -175,7 +175,7 @@ impl World {
             Outcome::Unreachable if request.retries < RETRIES && budget.withdraw(now) => {
                 self.attempt(Request { retries: request.retries + 1, ..request }, &[slot]);
             }
-            Outcome::Unreachable | Outcome::Error => self.fail(request),
+            Outcome::Unreachable | Outcome::Error | Outcome::BadAnswer => self.fail(request),
         }
         request.proxy
     }

@@ -36,13 +36,45 @@ fn backups_stand_in_for_ejected_targets_until_a_trial_succeeds() {
     }
 }
 
+fn first_silent(position: usize) -> Outcome {
+    if position == 0 { Outcome::Error } else { Outcome::Success }
+}
+
+#[test]
+fn bad_answers_alone_send_nobody_to_a_backup() {
+    let mut bench = Bench::new(with_backups(Policy::RoundRobin));
+    assert_eq!(on_backups(&mut bench, |position| if position == 0 { Outcome::BadAnswer } else { Outcome::Success }), 0);
+    assert!(bench.balancer.is_ejected(bench.slots[0]));
+    bench.balancer.on_health(bench.slots[1], Health::Down, bench.now);
+    bench.shares(1, |_| Outcome::Error);
+    assert_eq!(bench.shares(100, |_| Outcome::BadAnswer), [100, 0, 0, 0]);
+    assert!(on_backups(&mut bench, first_silent) >= 90);
+}
+
+#[test]
+fn backups_can_serve_one_at_a_time() {
+    for policy in POLICIES {
+        let mut bench = Bench::new(Settings { uses_one_backup: true, ..with_backups(policy) });
+        bench.balancer.on_health(bench.slots[0], Health::Down, bench.now);
+        for (position, health, serving) in
+            [(1, Health::Down, 2), (2, Health::Down, 3), (2, Health::Up, 2), (1, Health::Up, 1)]
+        {
+            bench.balancer.on_health(bench.slots[position], health, bench.now);
+            assert_eq!(bench.shares(100, success)[serving], 100, "{policy:?}");
+            assert_eq!(bench.balancer.status(bench.slots[3]).is_healthy, serving == 3);
+        }
+    }
+}
+
 #[test]
 fn a_backup_that_heals_first_is_found_by_a_trial() {
-    let mut bench = Bench::new(with_backups(Policy::RoundRobin));
-    bench.shares(100, |_| Outcome::Unreachable);
-    let only_one = |position| if position == 3 { Outcome::Success } else { Outcome::Unreachable };
-    bench.shares(400, only_one);
-    assert!(bench.shares(100, only_one)[3] > 90);
+    for uses_one_backup in [false, true] {
+        let mut bench = Bench::new(Settings { uses_one_backup, ..with_backups(Policy::RoundRobin) });
+        bench.shares(100, |_| Outcome::Unreachable);
+        let only_one = |position| if position == 3 { Outcome::Success } else { Outcome::Unreachable };
+        bench.shares(400, only_one);
+        assert!(bench.shares(100, only_one)[3] > 90);
+    }
 }
 
 #[test]

@@ -35,6 +35,50 @@ fn only_failures_in_a_row_eject_and_only_a_later_success_readmits() {
     assert_eq!(bench.balancer.status(early.slot()).state, TargetState::Up);
 }
 
+/// Sends a request for a page to the target at `position`.
+fn answer(bench: &mut Bench, position: usize, page: u32, outcome: Outcome) {
+    bench.now += millis(1);
+    let others = Vec::from_iter(bench.slots.iter().copied().filter(|slot| *slot != bench.slots[position]));
+    let mut place =
+        bench.balancer.try_acquire(&Wish { avoid: &others, ..Wish::default() }, bench.now).expect("a place is free");
+    assert_eq!(bench.position(&place), position);
+    place.page = page;
+    bench.balancer.on_outcome(&mut place, outcome, bench.now);
+    bench.balancer.release(place, bench.now);
+}
+
+#[test]
+fn bad_answers_eject_only_a_target_that_is_worse_than_its_peer() {
+    // The pages that the first target answers badly, and what its peer does with a page after each.
+    let is_ejected = |pages: [u32; 6], of_peer: Option<(u32, Outcome)>| {
+        let mut bench = Bench::new(settings(Policy::RoundRobin, &[1; 2]));
+        (1..=2).for_each(|page| answer(&mut bench, 1, page, Outcome::Success));
+        for page in pages {
+            if !bench.balancer.is_ejected(bench.slots[0]) {
+                answer(&mut bench, 0, page, Outcome::BadAnswer);
+            }
+            of_peer.into_iter().for_each(|(page, outcome)| answer(&mut bench, 1, page, outcome));
+        }
+        bench.balancer.is_ejected(bench.slots[0])
+    };
+    assert!(is_ejected([1; 6], Some((1, Outcome::Success))), "the peer serves the same page");
+    assert!(is_ejected([2, 3, 4, 5, 6, 7], Some((1, Outcome::Success))), "every page fails");
+    assert!(!is_ejected([2; 6], Some((1, Outcome::Success))), "one page is broken");
+    assert!(!is_ejected([1; 6], Some((1, Outcome::BadAnswer))), "the peer fails too");
+    assert!(!is_ejected([2, 3, 4, 5, 6, 7], None), "nothing shows that the peer still works");
+}
+
+#[test]
+fn a_target_with_only_bad_answers_is_ejected_also_where_the_policy_would_ask_no_other() {
+    for policy in POLICIES {
+        let mut bench = Bench::new(settings(policy, &[1; 3]));
+        let broken = bench.send(0, |_| (Outcome::Success, millis(1)));
+        let answer = |position| (if position == broken { Outcome::BadAnswer } else { Outcome::Success }, millis(1));
+        let errors = (0..200).filter(|_| bench.send(0, answer) == broken).count();
+        assert!(errors <= 10, "{policy:?}: {errors}");
+    }
+}
+
 #[test]
 fn a_panic_uses_targets_with_errors_but_not_dead_ones() {
     let share_of_first = |count, outcome| {

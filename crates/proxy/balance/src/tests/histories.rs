@@ -101,6 +101,7 @@ impl History {
         (settings.is_checked, settings.has_agent) = (self.below(2) == 0, self.below(2) == 0);
         settings.has_affinity = self.has_ties();
         settings.requires_check = self.has_ties() && settings.is_checked && self.below(2) == 0;
+        settings.uses_one_backup = self.seed >= 180;
         self.bench.configure(settings);
     }
 
@@ -131,9 +132,11 @@ impl History {
     fn release(&mut self) {
         let at = self.below(self.held.len());
         let mut place = self.held.swap_remove(at);
+        place.page = self.below(3) as u32;
         // Sometimes the client leaves.
         if let Some(&outcome) =
-            [Outcome::Success, Outcome::Success, Outcome::Error, Outcome::Unreachable].get(self.below(5))
+            [Outcome::Success, Outcome::Success, Outcome::BadAnswer, Outcome::Error, Outcome::Unreachable]
+                .get(self.below(6))
         {
             self.bench.balancer.on_outcome(&mut place, outcome, self.bench.now);
         }

@@ -160,7 +160,7 @@ fn put_denials(denials: &Denials, page: &mut Page) {
 }
 
 fn put_group(counts: &Counts, page: &mut Page) {
-    let Counts { requests, errors, abandoned, latency } = counts;
+    let Counts { requests, errors, refusals, redirects, abandoned, latency } = counts;
     page.counter(
         "quorate_proxy_abandoned_total",
         "Further attempts, whose client left before the head of the response.",
@@ -168,6 +168,8 @@ fn put_group(counts: &Counts, page: &mut Page) {
     );
     page.counter("quorate_proxy_requests_total", "Attempts that a group's targets answered or failed.", *requests);
     page.counter("quorate_proxy_errors_total", "Attempts that failed.", *errors);
+    page.counter("quorate_proxy_refusals_total", "Attempts that got a status 4xx, or the like in gRPC.", *refusals);
+    page.counter("quorate_proxy_redirects_total", "Attempts that got a redirect.", *redirects);
 
     let up_to = BUCKET_EXPONENTS.map(|exponent| {
         let edge = Duration::from_micros(1 << exponent);

@@ -116,7 +116,7 @@ impl Ledger {
             counts.requests += 1;
             match outcome {
                 Outcome::Success => counts.latency.record(latency),
-                Outcome::Error | Outcome::Unreachable => counts.errors += 1,
+                Outcome::BadAnswer | Outcome::Error | Outcome::Unreachable => counts.errors += 1,
             }
         });
     }

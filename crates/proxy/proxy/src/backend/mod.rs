@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 use quorate_balance::{self as balance, Admitted, Balancer, Place, RetryBudget};
 pub use quorate_balance::{Announcement, Announcer, GroupId, Health, Outcome, Refusal, Slot, Tie, Wish};
 use quorate_service_catalog::report::ServiceReport;
-use quorate_service_catalog::{DEFAULT_GROUP, Service};
+use quorate_service_catalog::{Backups, DEFAULT_GROUP, Service};
 
 use self::availability::Availability;
 use self::election::Election;
@@ -270,6 +270,7 @@ fn settings(service: &Service, members: &[Member<'_>], groups: &[(&str, u32)]) -
         groups: groups.iter().map(|&(name, weight)| (group_id(name), weight)).collect(),
         queue: service.queue,
         outliers: service.outliers,
+        uses_one_backup: service.backups == Backups::First,
         slow_start: service.slow_start,
         is_checked: service.health.is_some(),
         requires_check: service.close_on_down,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_balance::{Outcome, Place};
 use quorate_events::Kind;
+use quorate_service_catalog::report::Counts;
 
 use super::{Backend, Grant, LiveTarget, State, Term};
 use crate::events;
@@ -35,6 +36,16 @@ impl Reservation {
         self.place.iter_mut().for_each(|place| place.excuse(time));
     }
 
+    /// Says what the request asks for, before its outcome.
+    pub fn ask_for(&mut self, page: u32) {
+        self.place.iter_mut().for_each(|place| place.page = page);
+    }
+
+    /// Counts what kind of answer it has got.
+    pub fn count(&self, count: impl Fn(&mut Counts)) {
+        self.backend.with_state(|state| state.ledger.count(&self.target, count));
+    }
+
     /// The head of a good response has arrived, or the connection is made. Only the first outcome counts.
     pub fn succeeded(&mut self) {
         self.answered(Outcome::Success, "");
@@ -52,14 +63,14 @@ impl Reservation {
     /// A response that began well has ended badly. That ejects no target, since one restart ends many streams at once.
     pub fn failed_late(&mut self) {
         if !std::mem::replace(&mut self.has_failed, true) {
-            self.backend.with_state(|state| state.ledger.count(&self.target, |counts| counts.errors += 1));
+            self.count(|counts| counts.errors += 1);
         }
     }
 
     /// The client has left. That ejects no target, since any client can do it.
     pub fn abandoned(&self) {
         if self.place.as_ref().is_some_and(|place| !place.is_answered()) {
-            self.backend.with_state(|state| state.ledger.count(&self.target, |counts| counts.abandoned += 1));
+            self.count(|counts| counts.abandoned += 1);
         }
     }
 

@@ -21,7 +21,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use http::{HeaderName, Uri};
+use http::{HeaderName, HeaderValue, Uri};
 use quorate_service_catalog::rules::{ForwardAuth, Guard};
 use quorate_service_catalog::{Key, Rules};
 
@@ -43,6 +43,8 @@ pub(crate) struct Guards {
 pub(crate) struct Judge {
     pub service: String,
     pub uri: Uri,
+    pub host: Option<HeaderValue>,
+    pub fields: Vec<(HeaderName, HeaderValue)>,
     pub copied: Vec<HeaderName>,
     pub sign_in: Option<String>,
 }
@@ -92,6 +94,12 @@ impl Judge {
         Ok(Self {
             service: settings.service.clone(),
             uri: settings.path.as_deref().unwrap_or("/").parse()?,
+            host: settings.host.as_deref().map(str::parse).transpose()?,
+            fields: settings
+                .headers
+                .iter()
+                .map(|(name, value)| Ok((name.parse()?, value.parse()?)))
+                .collect::<Result<_, http::Error>>()?,
             copied: settings.copy_headers.iter().map(HeaderName::try_from).collect::<Result<_, _>>()?,
             sign_in: settings.sign_in.clone(),
         })

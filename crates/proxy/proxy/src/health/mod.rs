@@ -7,6 +7,7 @@ mod agent;
 mod check;
 mod names;
 mod probe;
+mod program;
 mod ttl;
 
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 //!
 //! The addresses come from the system's resolver, so /etc/hosts, search domains and NSS work as for every other program. That resolver
 //! does not tell how long they are valid, so [`super::ttl`] asks for that. A failed lookup keeps the last addresses, since a resolver
-//! that is down says nothing about the targets.
+//! that is down says nothing about the targets. But a name that no longer exists loses them, since they may be somebody else's now.
 //!
 //! Rejected: taking the addresses from a DNS library too. It would not know NSS, and would disagree with the other programs of the machine.
 
@@ -28,12 +28,32 @@ const REFRESH_MAX: Duration = Duration::from_secs(30);
 const LOOKUPS_MAX: usize = 16;
 static LOOKUPS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);
 
+/// What glibc and musl call `EAI_NONAME` and `EAI_NODATA`. The standard library passes on only the text, which no locale changes here.
+const NO_SUCH_NAME: [&str; 4] = [
+    "Name or service not known",
+    "No address associated with hostname",
+    "Name does not resolve",
+    "Name has no usable address",
+];
+
+/// Why a lookup has found no address.
+struct Miss {
+    why: String,
+    /// Whether the resolver says that there is none.
+    says_gone: bool,
+}
+
 /// Calls `on_change` whenever the name has other machines than before, or its first lookup has failed.
 pub(super) async fn run(service: Arc<str>, name: Arc<Name>, protocol: Protocol, on_change: impl Fn()) {
     loop {
         let (found, inquiry) = match look_up(&name.address, protocol).await {
             Ok((machines, inquiry)) => (Found { machines, failure: None }, inquiry),
-            Err(why) => (Found { machines: name.found.borrow().machines.clone(), failure: Some(why) }, None),
+            Err(Miss { why, says_gone }) => {
+                let last = name.found.borrow().machines.clone();
+                let is_gone =
+                    says_gone && !last.is_empty() && Box::pin(is_confirmed_gone(&name.address, last.concat())).await;
+                (Found { machines: if is_gone { Vec::new() } else { last }, failure: Some(why) }, None)
+            }
         };
         let (looked_up, has_failed) = (Instant::now(), found.failure.is_some());
         if publish(&service, &name, found) {
@@ -56,7 +76,9 @@ fn publish(service: &str, name: &Name, found: Found) -> bool {
     let addresses =
         || Vec::from_iter(found.machines.iter().flatten().map(|address| address.ip().to_string())).join(", ");
     match (&before.failure, &found.failure) {
-        (None, Some(why)) if found.machines.is_empty() => warn!(service, "{why}"),
+        (_, Some(why)) if found.machines.is_empty() && (before.failure.is_none() || !before.machines.is_empty()) => {
+            warn!(service, "{why}")
+        }
         (None, Some(why)) => warn!(service, "{why}. Its last addresses stay in use: {}", addresses()),
         (_, None) if before != *found => info!("target {target} of service {service} resolves to {}", addresses()),
         _ => {}
@@ -64,21 +86,31 @@ fn publish(service: &str, name: &Name, found: Found) -> bool {
     before.machines != found.machines || before == Found::default()
 }
 
-async fn look_up(address: &str, protocol: Protocol) -> Result<(Vec<Machine>, Option<Inquiry>), String> {
+async fn look_up(address: &str, protocol: Protocol) -> Result<(Vec<Machine>, Option<Inquiry>), Miss> {
     let (turn, address) = (LOOKUPS.acquire().await, address.to_owned());
     let blocking = move || {
         let _turn = turn; // the thread goes on when the name's task is stopped
         let found = address.to_socket_addrs();
-        let found =
-            found.map_err(|error| format!("cannot resolve {address} ({error}): check the name and the resolver"))?;
+        let found = found.map_err(|error| {
+            let says_gone = NO_SUCH_NAME.iter().any(|end| error.to_string().ends_with(end));
+            Miss { why: format!("cannot resolve {address} ({error}): check the name and the resolver"), says_gone }
+        })?;
         let found = Vec::from_iter(found);
         if found.is_empty() {
-            return Err(format!("{address} has no address: check the name"));
+            return Err(Miss { why: format!("{address} has no address: check the name"), says_gone: true });
         }
         let inquiry = Inquiry::prepare(quorate_tls::host_of(&address), &found);
         Ok((machines(found, protocol, has_route), inquiry))
     };
-    tokio::task::spawn_blocking(blocking).await.map_err(|error| error.to_string())?
+    tokio::task::spawn_blocking(blocking).await.map_err(|error| Miss { why: error.to_string(), says_gone: false })?
+}
+
+async fn is_confirmed_gone(address: &str, last: Vec<SocketAddr>) -> bool {
+    let host = quorate_tls::host_of(address).to_owned();
+    let Ok(Some(inquiry)) = tokio::task::spawn_blocking(move || Inquiry::prepare(&host, &last)).await else {
+        return false;
+    };
+    inquiry.confirms_absence().await
 }
 
 /// Each address is a machine, with three exceptions for names of both families, where a server often listens on only one:

@@ -2,7 +2,8 @@
 //!
 //! | kind | passes when                                                              |
 //! |------|--------------------------------------------------------------------------|
-//! | tcp  | the connection, and the TLS handshake if there is one, succeed           |
+//! | tcp  | the connection, and the TLS handshake if there is one, succeed; `expect` |
+//! |      | comes, after `send` was sent                                             |
 //! | http | `GET path` has the check's `status`, or one from 200 to 399              |
 //! | grpc | `grpc.health.v1.Health/Check` ends with status 0 and the answer SERVING  |
 //!
@@ -46,24 +47,32 @@ pub(super) async fn probe(
 ) -> Result<(), String> {
     match timeout(check.timeout, Box::pin(ask(check, kind, dialer, target))).await {
         Ok(verdict) => verdict.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("no answer within {}", duration::format(check.timeout))),
+        Err(_) => {
+            let wanted = check.expect.as_ref().map(|text| format!(" with {text:?}")).unwrap_or_default();
+            Err(format!("no answer{wanted} within {}", duration::format(check.timeout)))
+        }
     }
 }
 
 async fn ask(check: &Health, kind: HealthKind, dialer: &Dialer, target: &LiveTarget) -> Verdict {
     let port = target.health_port().or(check.port);
+    if let Some(program) = &check.command {
+        return Ok(super::program::run(program, dialer, target, port).await?);
+    }
     let speaks = match (kind, port) {
         (HealthKind::Grpc, _) => Some(TargetProtocol::Http2),
         (HealthKind::Http, None) => dialer.speaks().or(Some(TargetProtocol::Http1)),
         (HealthKind::Tcp, _) | (HealthKind::Http, Some(_)) => None,
     };
+    let host = check.host.as_deref().or(dialer.server_name()).unwrap_or(target.host());
     let mut stream = match port {
+        _ if check.tls => dialer.open_for_check(target, port, host, speaks).await?,
         Some(port) => Stream::Plain(dialer.connect(target, Some(port)).await?),
         None => dialer.open(target, None, speaks).await?,
     };
-    let host = check.host.as_deref().or(dialer.server_name()).unwrap_or(target.host());
     match (kind, speaks) {
         (HealthKind::Tcp, _) => {
+            converse(&mut stream, check).await?;
             let _ = stream.shutdown().await; // the target may have closed first
             Ok(())
         }
@@ -72,6 +81,21 @@ async fn ask(check: &Health, kind: HealthKind, dialer: &Dialer, target: &LiveTar
         }
         _ => over_http2(stream, host, check, kind).await,
     }
+}
+
+async fn converse(stream: &mut Stream, check: &Health) -> Verdict {
+    if let Some(text) = &check.send {
+        stream.write_all(text.as_bytes()).await?;
+        stream.flush().await?;
+    }
+    let Some(expected) = &check.expect else { return Ok(()) };
+    let (mut stream, mut answer) = (stream.take(ANSWER_BYTES_MAX as u64), Vec::with_capacity(1024));
+    while memchr::memmem::find(&answer, expected.as_bytes()).is_none() {
+        if stream.read_buf(&mut answer).await? == 0 {
+            return Err(format!("the answer lacks {expected:?}").into());
+        }
+    }
+    Ok(())
 }
 
 fn judge(check: &Health, status: u16) -> Verdict {

@@ -1,6 +1,7 @@
 //! How long the addresses of a name are valid: asks the name servers of resolv.conf the question that the system's resolver has just asked.
 //!
-//! Only the time is taken from the answer. So a wrong or forged answer can make the next lookup early or late, and nothing else.
+//! Only the time is taken from the answer. So a wrong or forged answer can make the next lookup early or late, and nothing else. The servers
+//! are also asked to confirm that a name is gone, since some setups of NSS say that whenever no server answers.
 //!
 //! Source: resolv.conf(5), for the order in which search domains are tried.
 
@@ -8,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use simple_dns::rdata::RData;
-use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, TYPE};
+use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
 use tokio::net::UdpSocket;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -64,6 +65,20 @@ impl Inquiry {
         None
     }
 
+    /// Whether some server answers all questions, and has no address.
+    pub async fn confirms_absence(self) -> bool {
+        let _turn = INQUIRIES.acquire().await;
+        'servers: for &server in &self.servers {
+            for candidate in &self.candidates {
+                if !matches!(timeout(ANSWER_TIMEOUT, self.ask(server, candidate)).await, Ok(Some(None))) {
+                    continue 'servers;
+                }
+            }
+            return true;
+        }
+        false
+    }
+
     /// `None` if the server gives no answer, and `Some(None)` if the answer has no address.
     async fn ask(&self, server: SocketAddr, name: &str) -> Option<Option<Duration>> {
         let kind = if self.found.iter().any(IpAddr::is_ipv4) { TYPE::A } else { TYPE::AAAA };
@@ -76,7 +91,7 @@ impl Inquiry {
         let mut answer = [0; ANSWER_BYTES_MAX];
         let len = socket.recv(&mut answer).await.ok()?;
         let answer = Packet::parse(&answer[..len]).ok().filter(|answer| answer.id() == query.id())?;
-        Some(self.ttl_in(&answer))
+        matches!(answer.rcode(), RCODE::NoError | RCODE::NameError).then(|| self.ttl_in(&answer))
     }
 
     /// The shortest time of any record, since an alias can expire before the addresses do.

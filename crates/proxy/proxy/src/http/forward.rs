@@ -8,18 +8,21 @@
 //! | a pooled connection closed without an answer    | idempotent                | the same target | no     |
 //! | no connection, or a new one did not accept it   | all                       | another target  | yes    |
 //! | a new connection closed, or the stream is reset | idempotent, body not read | another target  | yes    |
+//! | an answer with one of `retry_statuses`          | idempotent, body not read | another target  | yes    |
 //!
 //! With an election, the third row needs no budget, and waits for the next leader (`backend/election`).
 //!
 //! In each case, all of the body that was read must still be here. The first two rows are no fault of the target,
-//! which may close an idle connection at any time. A response, even a 503, is the target's word and is passed on. A
+//! which may close an idle connection at any time. Any other response, even a 503, is the target's word and is passed on. A
 //! timeout is not retried, since the target may still be at work, and more work makes an overload worse.
 
 use std::future::poll_fn;
+use std::rc::Rc;
 
 use http::header::{self, HeaderMap, HeaderValue};
+use http::uri::PathAndQuery;
 use http::{Response, StatusCode, request, response};
-use quorate_service_catalog::{Key, Policy};
+use quorate_service_catalog::{Key, Policy, SameSite};
 
 use super::headers::{self, Outgoing};
 use super::record::Record;
@@ -28,9 +31,10 @@ use super::request_body::RequestBody;
 use super::response_body::ResponseBody;
 use super::rules::Chain;
 use super::session::{InFlight, Session};
+use super::spelling::Spelling;
 use super::target::{self, Attempt, Exchange, Failure, Reuse};
 use super::trail::{Stage, Trail};
-use super::{access, affinity, challenge, compress, route, validate};
+use super::{access, affinity, challenge, compress, path, route, validate};
 use crate::backend::{self, Announcement, Announcer, GroupId, Outcome, Reservation, Wish};
 use crate::failures::Failed;
 use crate::{Served, Table};
@@ -47,6 +51,9 @@ pub(super) async fn answer(
     let session = &in_flight.0;
     let table = session.worker.table();
     let entry = table.service_of(&session.client).map(|entry| &**entry);
+    let normal =
+        entry.filter(|entry| !entry.routes.is_empty()).and_then(|entry| in_normal_form(request, session, entry));
+    let request = normal.as_deref().unwrap_or(request);
     let mut head = Outgoing::new(request, session, entry.map(|entry| &entry.service));
     let mut record = Record::begin(session, &mut head, body);
     let mut trail = Trail::begin(session, &head);
@@ -66,6 +73,7 @@ pub(super) async fn answer(
             if let Some(page) = chain.intercept(&mut parts, &head) {
                 break 'refused page;
             }
+            chain.replace_in(&mut parts.headers, &head);
             chain.shape_response(&mut parts.headers, &head);
             if let Some(compression) = chain.compression() {
                 exchange = compress::apply(compression, request, &mut parts, exchange, &session.worker.counters);
@@ -128,9 +136,7 @@ fn choose_service<'a>(
     if entry.routes.is_empty() {
         return Ok(Some(entry));
     }
-    let (method, path) = (head.request.method.as_str(), head.request.uri.path());
-    let has_field = |name: &str, value: &str| head.has_field(name, value) && !access::is_vouched(entry, name);
-    let Some(route) = route::find(&entry.routes, method, head.host, path, has_field)? else {
+    let Some(route) = route_of(entry, head)? else {
         return Ok(Some(entry).filter(|entry| !entry.service.targets.is_empty()));
     };
     let Some(to) = route.written.to.as_deref().filter(|to| *to != &*entry.name) else {
@@ -143,6 +149,24 @@ fn choose_service<'a>(
     }
     chain.follow(route, served);
     Ok(Some(served.ok_or(backend::Refusal::NoTarget)?))
+}
+
+fn route_of<'a>(entry: &'a Served, head: &Outgoing<'_>) -> Result<Option<&'a route::Route>, Refusal> {
+    let has_rest = |route: &route::Route| route.has_rest(head, |name| !access::is_vouched(entry, name));
+    route::find(&entry.routes, head.request.method.as_str(), head.host, head.request.uri.path(), has_rest)
+}
+
+/// The request with the normal form of its path, if its route is unclear as it is written. Other paths may mean their doubled slashes.
+fn in_normal_form(request: &request::Parts, session: &Rc<Session>, entry: &Served) -> Option<Box<request::Parts>> {
+    let path = path::normal(request.uri.path())?;
+    route_of(entry, &Outgoing::new(request, session, Some(&entry.service))).err()?;
+    let mut uri = request.uri.clone().into_parts();
+    let query = request.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    uri.path_and_query = Some((path + &query).parse().ok()?);
+    let mut normal = Box::new(request.clone());
+    normal.uri = uri.try_into().ok()?;
+    normal.extensions.remove::<Spelling>();
+    Some(normal)
 }
 
 /// Logs why a request got to no service.
@@ -198,12 +222,27 @@ pub(super) async fn forward(
         let failure = match exchanged {
             Ok((mut parts, exchange)) => {
                 reservation.excuse(body.waited());
+                reservation.ask_for(page_of(head.request));
                 on_response(&mut parts, &mut reservation, trail.failed());
+                if served.service.retry_statuses.contains(&parts.status.as_u16())
+                    && head.is_idempotent()
+                    && !body.is_consumed()
+                    && tried.len() < served.service.retries.0 as usize
+                    && body.rewind()
+                    && served.backend.may_retry()
+                {
+                    tried.push(reservation.target().slot);
+                    drop((exchange, reservation));
+                    trail.enter(Stage::Queue);
+                    let acquired = served.backend.acquire(Wish { avoid: &tried, ..wish }).await;
+                    reservation = acquired.inspect_err(|refusal| trail.failed().in_proxy(refusal))?;
+                    continue;
+                }
                 if let Some(name) = new_cookie {
-                    set_cookie(&mut parts.headers, name, &reservation.target().group, session);
+                    set_cookie(&mut parts.headers, name, &reservation.target().group, served, session);
                 }
                 if let Some((name, value)) = affinity::cookie(&served.service, wish.tie, reservation.target()) {
-                    set_cookie(&mut parts.headers, name, &value, session);
+                    set_cookie(&mut parts.headers, name, &value, served, session);
                 }
                 trail.reservation = Some(reservation);
                 return Ok((parts, exchange));
@@ -311,20 +350,26 @@ fn value_of<'a>(key: &Key, head: &'a Outgoing<'_>) -> Option<&'a [u8]> {
     }
 }
 
-fn set_cookie(fields: &mut HeaderMap, name: &str, value: &str, session: &Session) {
-    let secure = if session.is_tls { "; Secure" } else { "" };
-    if let Ok(cookie) = HeaderValue::try_from(format!("{name}={value}; Path=/; HttpOnly; SameSite=Lax{secure}")) {
+fn set_cookie(fields: &mut HeaderMap, name: &str, value: &str, served: &Served, session: &Session) {
+    let (same_site, needs_https) = match served.service.cookie_same_site {
+        SameSite::Lax => ("Lax", false),
+        SameSite::Strict => ("Strict", false),
+        SameSite::None => ("None", true),
+    };
+    let secure = if session.is_tls || needs_https { "; Secure" } else { "" };
+    if let Ok(cookie) = HeaderValue::try_from(format!("{name}={value}; Path=/; HttpOnly; SameSite={same_site}{secure}"))
+    {
         fields.append(header::SET_COOKIE, cookie);
     }
 }
 
 /// Tells the balancer what the head of a response says about its target.
 fn on_response(response: &mut response::Parts, reservation: &mut Reservation, failed: Failed<'_>) {
-    let (mut has_admission, mut has_grpc_failed) = (false, false);
+    let (mut has_admission, mut has_grpc_failed, mut is_grpc_refusal) = (false, false, false);
     for (name, value) in &response.headers {
         match name.as_str() {
             "quorate-admission" => has_admission = true,
-            "grpc-status" => has_grpc_failed = headers::is_grpc_failure(value),
+            "grpc-status" => (has_grpc_failed, is_grpc_refusal) = (headers::is_grpc_failure(value), value != "0"),
             _ => {}
         }
     }
@@ -339,6 +384,11 @@ fn on_response(response: &mut response::Parts, reservation: &mut Reservation, fa
         matches!(response.status, StatusCode::NOT_IMPLEMENTED | StatusCode::HTTP_VERSION_NOT_SUPPORTED);
     let has_failed = has_grpc_failed || (response.status.is_server_error() && !is_unsupported);
     if !has_failed {
+        match response.status.as_u16() {
+            300..=303 | 305..=399 => reservation.count(|counts| counts.redirects += 1),
+            status if status >= 400 || is_grpc_refusal => reservation.count(|counts| counts.refusals += 1),
+            _ => {}
+        }
         return reservation.succeeded();
     }
     let cause = match response.headers.get("grpc-status").filter(|_| has_grpc_failed) {
@@ -346,5 +396,11 @@ fn on_response(response: &mut response::Parts, reservation: &mut Reservation, fa
         None => format!("the target answered with status {}", response.status.as_u16()),
     };
     failed.at_target(&reservation.target().address, &cause);
-    reservation.failed(Outcome::Error, &cause);
+    reservation.failed(Outcome::BadAnswer, &cause);
+}
+
+/// A hash of the path and the query, which differs for the methods that change something.
+fn page_of(request: &request::Parts) -> u32 {
+    backend::hash(request.uri.path_and_query().map_or("", PathAndQuery::as_str).as_bytes()) as u32
+        ^ u32::from(request.method.is_safe())
 }

@@ -116,7 +116,7 @@ pub fn routes(bytes: &[u8]) -> bool {
     let Ok(uri) = http::uri::PathAndQuery::try_from([b"/", &bytes[..bytes.len().min(4000)]].concat()) else {
         return false;
     };
-    let Ok(found) = route::find(&*ROUTES, "GET", b"a", uri.path(), |_, _| false) else { return true };
+    let Ok(found) = route::find(&*ROUTES, "GET", b"a", uri.path(), |_| true) else { return true };
     for habits in 0..1 << 7 {
         let read = read_as_server(uri.path().as_bytes(), |habit| habits >> habit & 1 == 1);
         let is_guarded = read.len() >= 2 && read[0] == b"a" && read[1] == b"b";

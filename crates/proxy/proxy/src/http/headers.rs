@@ -232,9 +232,12 @@ impl<'a> Outgoing<'a> {
     }
 
     /// Whether the request has this field, in a way that a route may rely on.
-    pub fn has_field(&self, name: &str, value: &str) -> bool {
+    pub fn has_field(&self, name: &str, is_wanted: impl Fn(&[u8]) -> bool) -> bool {
+        if name.eq_ignore_ascii_case("host") {
+            return is_wanted(self.host); // HTTP/2 has no such field
+        }
         let fields = &self.request.headers;
-        fields.get_all(name).iter().any(|given| given == value)
+        fields.get_all(name).iter().any(|given| is_wanted(given.as_bytes()))
             && (self.is_trusted || !describes_client(&name.to_ascii_lowercase()))
             && (name.eq_ignore_ascii_case("upgrade") || !has_token(fields, header::CONNECTION, name.as_bytes()))
     }

@@ -15,6 +15,23 @@ pub(super) fn is_plain(path: &str) -> bool {
     })
 }
 
+/// The path with single slashes, and with `.` and `..` resolved. `None` if it is that already, or leads above the root.
+pub(super) fn normal(path: &str) -> Option<String> {
+    if is_plain(path) {
+        return None;
+    }
+    let mut names = Vec::new();
+    for segment in path.strip_prefix('/')?.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => drop(names.pop()?),
+            name => names.push(name),
+        }
+    }
+    names.extend(matches!(path.rsplit('/').next(), Some("" | "." | "..")).then_some(""));
+    Some(format!("/{}", names.join("/"))).filter(|normal| normal != path)
+}
+
 /// Decodes all but the characters that separate, whose escapes get one spelling.
 pub(super) fn strict(path: &str) -> Vec<u8> {
     let mut reading = Vec::with_capacity(path.len());

@@ -7,14 +7,19 @@
 //! - A pattern can match any of them alone: `\.css$` matches `/admin;.css`, which some servers read as `/admin`. It is tried on each.
 //!
 //! Dot segments are refused outright, since resolving only some of them gives yet other readings.
+//!
+//! A request that would be refused gets another try in its normal form. Rules and targets then see only that form, so they agree.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
+use std::collections::BTreeMap;
 
 use http::StatusCode;
+use percent_encoding::percent_decode_str;
 use quorate_service_catalog as catalog;
 use regex::bytes::Regex;
 
+use super::headers::{self, Outgoing};
 use super::path;
 use super::refusal::Refusal;
 use super::rules::Rules;
@@ -25,6 +30,8 @@ pub(crate) struct Route {
     pub(super) rules: Option<Box<Rules>>,
     prefix: Option<Prefix>,
     pattern: Option<Regex>,
+    header_patterns: Vec<(String, Regex)>,
+    cookie_patterns: Vec<(String, Regex)>,
 }
 
 /// The readings of a route's `path`, without a final slash.
@@ -41,21 +48,21 @@ struct Readings<'a> {
     all: OnceCell<Option<Vec<Vec<u8>>>>,
 }
 
-/// The first route that matches. `authority` may have a port.
+/// The first route that matches. `authority` may have a port, and `has_rest` checks the conditions on headers and on the query.
 pub(super) fn find<'a>(
     routes: &'a [Route],
     method: &str,
     authority: &[u8],
     path: &str,
-    has_field: impl Fn(&str, &str) -> bool,
+    has_rest: impl Fn(&Route) -> bool,
 ) -> Result<Option<&'a Route>, Refusal> {
     let host = without_port(authority);
     let mut readings = None;
     for route in routes {
-        let catalog::Route { methods, headers, .. } = &route.written;
+        let methods = &route.written.methods;
         // In any case, since some servers take `post` for `POST`.
         let has_method = methods.is_empty() || methods.iter().any(|known| known.eq_ignore_ascii_case(method));
-        if !(has_method && route.written.has_host(host) && headers.iter().all(|(name, value)| has_field(name, value))) {
+        if !(has_method && route.written.has_host(host) && has_rest(route)) {
             continue;
         }
         if route.prefix.is_none() && route.pattern.is_none() {
@@ -89,12 +96,34 @@ impl Route {
     /// When a file of its rules cannot be used.
     pub(crate) fn new(written: &catalog::Route, previous: Option<&Self>) -> Result<Self, String> {
         let prefix = written.path.as_ref().map(|prefix| prefix.trim_end_matches('/')).filter(|path| !path.is_empty());
+        let compile = |all: &BTreeMap<String, String>| -> Result<_, String> {
+            all.iter().map(|(name, pattern)| Ok((name.clone(), catalog::pattern::compile(pattern)?))).collect()
+        };
         Ok(Self {
+            header_patterns: compile(&written.header_patterns)?,
+            cookie_patterns: compile(&written.cookie_patterns)?,
             written: written.clone(),
             rules: Rules::new(&written.rules, previous.and_then(|previous| previous.rules.as_deref()))?,
             prefix: prefix.map(|prefix| Prefix { strict: path::strict(prefix), loose: path::loose(prefix) }),
             pattern: written.regex()?,
         })
+    }
+
+    /// Whether a request has the headers, the cookies and the query that it asks for. Of several values for one name, any will do.
+    pub(super) fn has_rest(&self, head: &Outgoing<'_>, is_believed: impl Fn(&str) -> bool) -> bool {
+        let has_field =
+            |name: &str, is_wanted: &dyn Fn(&[u8]) -> bool| head.has_field(name, is_wanted) && is_believed(name);
+        let has_cookie =
+            |name, pattern: &Regex| headers::cookies(&head.request.headers, name).any(|value| pattern.is_match(value));
+        let has_parameter = |name: &str, value: &str| {
+            let pairs = head.request.uri.query().unwrap_or_default().split('&');
+            let mut pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+            pairs.any(|given| means(given.0, name) && means(given.1, value))
+        };
+        self.written.headers.iter().all(|(name, value)| has_field(name, &|given| given == value.as_bytes()))
+            && self.header_patterns.iter().all(|(name, pattern)| has_field(name, &|given| pattern.is_match(given)))
+            && self.cookie_patterns.iter().all(|(name, pattern)| has_cookie(name.as_str(), pattern))
+            && self.written.query.iter().all(|(name, value)| has_parameter(name, value))
     }
 
     pub(crate) fn rules(&self) -> Option<&Rules> {
@@ -158,6 +187,11 @@ fn ambiguous(what: &str) -> Refusal {
     Refusal::new(StatusCode::BAD_REQUEST, format!("the route of this path is unclear, since it has {what}"))
 }
 
+/// Whether a part of a query is this text when it is decoded as a form.
+fn means(part: &str, text: &str) -> bool {
+    percent_decode_str(&part.replace('+', " ")).eq(text.bytes())
+}
+
 fn is_below(path: &[u8], prefix: &[u8]) -> bool {
     matches!(path.strip_prefix(prefix), Some([] | [b'/', ..]))
 }
@@ -177,7 +211,7 @@ mod tests {
             serde_json::json!({ "path": "/admin/keys/", "to": "keys" }),
             serde_json::json!({ "pattern": "^/users/[^/]+/secret(/.*)?$", "to": "secret" }),
         ];
-        match find(&routes.map(route), "GET", host.as_bytes(), path, |_, _| false) {
+        match find(&routes.map(route), "GET", host.as_bytes(), path, |_| true) {
             Ok(route) => route.and_then(|route| route.written.to.as_deref()).unwrap_or("none").to_owned(),
             Err(refusal) => refusal.status.as_str().to_owned(),
         }

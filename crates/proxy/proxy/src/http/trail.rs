@@ -132,12 +132,12 @@ impl Trail {
         }
     }
 
-    /// Counts a gRPC call that ends with an error of the target.
+    /// Counts a gRPC call that does not end well.
     pub fn on_trailers(&mut self, trailers: &HeaderMap) {
-        if let Some(reservation) = &mut self.reservation
-            && trailers.get("grpc-status").is_some_and(is_grpc_failure)
-        {
-            reservation.failed_late();
+        match (&mut self.reservation, trailers.get("grpc-status").filter(|status| *status != "0")) {
+            (Some(reservation), Some(status)) if is_grpc_failure(status) => reservation.failed_late(),
+            (Some(reservation), Some(_)) => reservation.count(|counts| counts.refusals += 1),
+            _ => {}
         }
     }
 }

@@ -5,7 +5,7 @@
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::OwnedFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -33,12 +33,16 @@ pub struct Dialer {
     settings: Settings,
     patience: Duration,
     credentials: Option<Arc<Credentials<Connectors>>>,
+    /// For a health check that has TLS of its own.
+    check_credentials: Option<Arc<Credentials<Connectors>>>,
 }
 
 /// What makes connections differ.
 #[derive(Clone, PartialEq)]
 struct Settings {
     tls: Option<TargetTls>,
+    check_has_tls: bool,
+    check_ca: Option<PathBuf>,
     proxy_protocol: Option<ProxyProtocol>,
     /// What ALPN offers; nothing for a service of layer 4.
     speaks: Option<TargetProtocol>,
@@ -50,6 +54,22 @@ struct Connectors {
     http2: Connector,
 }
 
+impl Connectors {
+    fn of(connector: Connector) -> Self {
+        Self { http1: connector.with_alpn(&[HTTP1]), http2: connector.with_alpn(&[H2]), without_alpn: connector }
+    }
+
+    async fn handshake(&self, address: &str, socket: TcpStream, speaks: Option<TargetProtocol>) -> io::Result<Stream> {
+        let connector = match speaks {
+            None => &self.without_alpn,
+            Some(TargetProtocol::Http1) => &self.http1,
+            Some(TargetProtocol::Http2) => &self.http2,
+        };
+        let stream = connector.handshake(address, socket).await;
+        stream.map_err(|error| io::Error::new(error.kind(), format!("the TLS handshake failed: {error}")))
+    }
+}
+
 impl Dialer {
     /// The dialer of a service. It keeps what `previous` knows, as far as the settings are the same.
     ///
@@ -57,14 +77,27 @@ impl Dialer {
     /// When a file cannot be used. The text says what to do.
     pub fn new(service: &Service, previous: Option<&Self>) -> Result<Self, String> {
         let speaks = matches!(service.protocol, Protocol::Http | Protocol::Http2).then_some(service.target_protocol);
-        let settings =
-            Settings { tls: service.target_tls.clone(), proxy_protocol: service.send_proxy_protocol, speaks };
+        let check = service.health.as_ref();
+        let (check_has_tls, check_ca) = (check.is_some_and(|it| it.tls), check.and_then(|it| it.ca.clone()));
+        let settings = Settings {
+            tls: service.target_tls.clone(),
+            check_has_tls,
+            check_ca,
+            proxy_protocol: service.send_proxy_protocol,
+            speaks,
+        };
         let patience = service.timeouts.connect;
         if let Some(previous) = previous.filter(|previous| previous.settings == settings) {
             return Ok(Self { patience, ..previous.clone() });
         }
         let credentials = settings.tls.as_ref().map(credentials).transpose()?.map(Arc::new);
-        Ok(Self { id: NEXT_ID.fetch_add(1, Ordering::Relaxed), settings, patience, credentials })
+        let check_credentials = check_has_tls.then(|| {
+            Credentials::new(std::iter::empty(), settings.check_ca.as_deref(), |_, trust| {
+                Ok(Connectors::of(Connector::new(trust.map_or(Servers::Any, Servers::Trusted), None)))
+            })
+        });
+        let check_credentials = check_credentials.transpose()?.map(Arc::new);
+        Ok(Self { id: NEXT_ID.fetch_add(1, Ordering::Relaxed), settings, patience, credentials, check_credentials })
     }
 
     /// Differs between two dialers if connections of one must not stand in for those of the other.
@@ -90,26 +123,39 @@ impl Dialer {
         speaks: Option<TargetProtocol>,
     ) -> io::Result<Stream> {
         let opening = async {
-            let mut socket = self.connect(target, None).await?;
-            if let Some(version) = self.settings.proxy_protocol {
-                let own = match target.endpoint {
-                    Endpoint::Unix(_) => ((Ipv4Addr::LOCALHOST, 0).into(), (Ipv4Addr::LOCALHOST, 0).into()),
-                    _ => (socket.local_addr()?, socket.peer_addr()?),
-                };
-                socket.write_all(&proxy_protocol::header(version, origin, own)?).await?;
-            }
+            let socket = self.introduce(target, origin).await?;
             let Some(credentials) = &self.credentials else { return Ok(Stream::Plain(socket)) };
-            let connectors = credentials.current();
-            let connector = match speaks {
-                None => &connectors.without_alpn,
-                Some(TargetProtocol::Http1) => &connectors.http1,
-                Some(TargetProtocol::Http2) => &connectors.http2,
-            };
             let name = self.server_name().map(|name| format!("[{name}]"));
-            let stream = connector.handshake(name.as_deref().unwrap_or(&target.address), socket).await;
-            stream.map_err(|error| io::Error::new(error.kind(), format!("the TLS handshake failed: {error}")))
+            credentials.current().handshake(name.as_deref().unwrap_or(&target.address), socket, speaks).await
         };
         Box::pin(timeout(self.patience, opening)).await?
+    }
+
+    /// Connects for a health check that has TLS of its own, and asks for the certificate of `host`.
+    pub(crate) async fn open_for_check(
+        &self,
+        target: &LiveTarget,
+        port: Option<u16>,
+        host: &str,
+        speaks: Option<TargetProtocol>,
+    ) -> io::Result<Stream> {
+        let socket =
+            if port.is_some() { self.connect(target, port).await? } else { self.introduce(target, None).await? };
+        let credentials = self.check_credentials.as_ref().expect("the dialer is made anew when the check gets TLS");
+        credentials.current().handshake(host, socket, speaks).await
+    }
+
+    /// The socket, after any PROXY header.
+    async fn introduce(&self, target: &LiveTarget, origin: Option<Origin<'_>>) -> io::Result<TcpStream> {
+        let mut socket = self.connect(target, None).await?;
+        if let Some(version) = self.settings.proxy_protocol {
+            let own = match target.endpoint {
+                Endpoint::Unix(_) => ((Ipv4Addr::LOCALHOST, 0).into(), (Ipv4Addr::LOCALHOST, 0).into()),
+                _ => (socket.local_addr()?, socket.peer_addr()?),
+            };
+            socket.write_all(&proxy_protocol::header(version, origin, own)?).await?;
+        }
+        Ok(socket)
     }
 
     /// Only the socket: to `port` on the target's machine if one is given. A machine's addresses are tried in turn, each with an equal
@@ -153,7 +199,7 @@ impl Dialer {
 
     /// Takes over certificates that have changed. It reads files, so it may block.
     pub fn reload(&self, service: &str) {
-        if let Some(credentials) = &self.credentials {
+        for credentials in self.credentials.iter().chain(&self.check_credentials) {
             credentials.reload(service);
         }
     }
@@ -181,11 +227,7 @@ fn credentials(tls: &TargetTls) -> Result<Credentials<Connectors>, String> {
     }
     let pair = tls.cert.iter().zip(&tls.key).map(|(cert, key)| (cert.as_ref(), key.as_ref()));
     Credentials::new(pair, tls.ca.as_ref().map(AsRef::as_ref), |identities, trust| {
-        let connector = Connector::new(Servers::Named(trust.unwrap_or_else(Trust::system)), identities.first());
-        Ok(Connectors {
-            http1: connector.with_alpn(&[HTTP1]),
-            http2: connector.with_alpn(&[H2]),
-            without_alpn: connector,
-        })
+        let servers = Servers::NamedOrListed(trust.unwrap_or_else(Trust::system));
+        Ok(Connectors::of(Connector::new(servers, identities.first())))
     })
 }

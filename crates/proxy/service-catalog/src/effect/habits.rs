@@ -17,12 +17,30 @@ pub(super) fn of_service(service: &Service, notes: &mut Notes<'_>) {
         if route.rules.always_answers() && matches!(route.rules.compress, Some(Compress::On(_))) {
             notes.warn(&key, "the proxy's own answers are not compressed: remove `compress`");
         }
+        if let Some(why) = of_guarded_prefix(service, route) {
+            notes.warn(&key, why);
+        }
         match of_conditions(route) {
             Some(why) if restricts(&route.rules) => notes.refuse(&key, why),
             Some(why) => notes.warn(&key, why),
             None => {}
         }
     }
+}
+
+/// A guard on one of these prefixes is mostly meant for a program that also answers to other spellings.
+const OF_PROGRAMS: [&str; 5] = ["/admin", "/administrator", "/wp-admin", "/wp-login", "/phpmyadmin"];
+
+/// What gets past a guard that is likely meant to cover it. Only the service's own targets get those requests.
+fn of_guarded_prefix(service: &Service, route: &Route) -> Option<String> {
+    let path = route.path.as_deref()?.trim_end_matches('/');
+    let has_pattern =
+        || service.routes.iter().any(|other| other.pattern.as_ref().is_some_and(|it| it.contains(&path[1..])));
+    let is_open = route.to.is_none() && restricts(&route.rules) && !restricts(&service.rules);
+    (is_open && OF_PROGRAMS.contains(&path) && !has_pattern()).then(|| {
+        let upper = path.to_uppercase();
+        format!(r"this guard lets {upper} and {path}.php pass: if the target serves those, write pattern = '(?i)^{path}(/|\.|$)' in place of `path`")
+    })
 }
 
 /// Why the route does not match what it was written for.

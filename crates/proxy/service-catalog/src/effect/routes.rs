@@ -68,7 +68,7 @@ pub(super) fn of_service(name: &str, service: &Service, catalog: &Catalog, scope
         let is_answered = route.rules.always_answers() || other.is_some_and(|(_, other)| other.rules.always_answers());
         let shadows = shadows_with_patterns(&service.routes, &beginnings, at);
         let is_opened_by = |earlier: usize| opens(name, &service.routes[earlier], route, catalog);
-        let written_by = |rules: &Rules| route.headers.keys().find(|header| is_written_by_guard(rules, header));
+        let written_by = |rules: &Rules| route.header_names().find(|header| is_written_by_guard(rules, header));
         if let Some(header) = written_by(&route.rules).or_else(|| written_by(&other?.1.rules)) {
             let why =
                 format!("any client could choose it by sending {header}, since routes come before authentication");
@@ -80,7 +80,7 @@ pub(super) fn of_service(name: &str, service: &Service, catalog: &Catalog, scope
             let why =
                 format!("route {} takes {what}, and the first match wins: move this one up, or remove it", earlier + 1);
             if is_opened_by(earlier) { notes.refuse(&key, why) } else { notes.warn(&key, why) }
-        } else if let Some(header) = route.headers.keys().find(|header| is_forwarded(header))
+        } else if let Some(header) = route.header_names().find(|header| is_forwarded(header))
             && service.trusted_proxies.is_empty()
         {
             let why = format!("it never matches, since {header} is believed only from `trusted_proxies`: list them");
@@ -204,6 +204,8 @@ fn covers(earlier: &Route, later: &Route) -> bool {
     inner.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
         && (earlier.pattern.as_deref().is_none_or(matches_all) || earlier.pattern == later.pattern)
         && earlier.headers.iter().all(has_header)
+        && std::iter::zip(earlier.further_conditions(), later.further_conditions())
+            .all(|(fewer, more)| fewer.iter().all(|(name, value)| more.get(name) == Some(value)))
 }
 
 /// Whether these rules keep some requests from the targets.

@@ -216,6 +216,12 @@ pub struct ForwardAuth {
     /// The path, and perhaps a query, at which they do. Default: `/`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub path: Option<String>,
+    /// The `Host` of the question. Default: that of the request.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub host: Option<String>,
+    /// Headers that the question gets, in place of the request's own of these names.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub headers: BTreeMap<String, String>,
     /// The headers of their consent that the request's target gets. A client's own headers of these names are removed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub copy_headers: Vec<String>,
@@ -243,7 +249,20 @@ impl ForwardAuth {
         if self.copy_headers.len() > COPIED_HEADERS_MAX {
             return Err(format!("copy_headers has too many names: at most {COPIED_HEADERS_MAX} are allowed"));
         }
-        self.copy_headers.iter().try_for_each(|name| check_vouched(name))
+        if self
+            .host
+            .as_ref()
+            .is_some_and(|host| host.is_empty() || !is_plain(host) || !host.bytes().all(super::is_in_host))
+        {
+            return Err("host: write one like auth.internal or auth.internal:8080".to_owned());
+        }
+        let is_value = |value: &String| {
+            value.len() <= TEXT_BYTES_MAX && value.trim() == value && !value.contains(char::is_control)
+        };
+        if self.headers.len() > COPIED_HEADERS_MAX || !self.headers.values().all(is_value) {
+            return Err(format!("headers: write at most {COPIED_HEADERS_MAX}, each with a short line as its value"));
+        }
+        self.copy_headers.iter().chain(self.headers.keys()).try_for_each(|name| check_vouched(name))
     }
 }
 

@@ -11,6 +11,8 @@ use crate::text::is_token;
 /// The most headers that one table changes, and the most values that one rule adds.
 const HEADERS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 256;
+/// The most replacements in one set of rules.
+const REPLACEMENTS_MAX: usize = 8;
 
 /// What becomes of a header.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, JsonSchema)]
@@ -22,6 +24,18 @@ pub enum HeaderRule {
     Add(Vec<Template>),
     /// `false`: it is removed.
     Remove,
+}
+
+/// A change within the values of a response's header.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Replacement {
+    /// The name of the header, such as `Location` or `Set-Cookie`.
+    pub header: String,
+    /// A regular expression. Its first match in each value is replaced.
+    pub pattern: String,
+    /// What takes the place of the match. `{1}` to `{9}` are its groups.
+    pub with: Template,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -130,6 +144,16 @@ pub(super) fn check_response(rules: &BTreeMap<String, HeaderRule>, matched: Matc
     check(rules, matched)?;
     let locations = rules.iter().filter(|(name, _)| name.eq_ignore_ascii_case("location"));
     locations.flat_map(|(_, rule)| rule.values()).try_for_each(|value| UrlTemplate::of_redirect(value).map(drop))
+}
+
+pub(super) fn check_replacements(all: &[Replacement], matched: Matched) -> Result<(), String> {
+    if all.len() > REPLACEMENTS_MAX {
+        return Err(format!("{} are too many: at most {REPLACEMENTS_MAX} are allowed", all.len()));
+    }
+    all.iter().try_for_each(|Replacement { header, pattern, with }| {
+        let captures = crate::pattern::compile(pattern)?.captures_len() - 1;
+        check(&[(header.clone(), HeaderRule::Set(with.clone()))].into(), Matched { captures, ..matched })
+    })
 }
 
 fn check(rules: &BTreeMap<String, HeaderRule>, matched: Matched) -> Result<(), String> {

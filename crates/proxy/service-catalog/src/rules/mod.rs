@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 pub use self::access::{BasicAuth, ForwardAuth, Guard, Rate, RateLimit};
 pub use self::answer::{Answer, ErrorPage, HttpsRedirect, PAGE_BYTES_MAX, Page, Redirect, Statuses};
 pub use self::compress::{Compress, Compression, Encoding};
-pub use self::header::{HeaderRule, is_hop_by_hop, is_in_host};
+pub use self::header::{HeaderRule, Replacement, is_hop_by_hop, is_in_host};
 pub use self::password_hash::PasswordHash;
 pub use self::size::BodyLimit;
 pub use self::template::{Piece, Template, Variable};
@@ -71,6 +71,9 @@ pub struct Rules {
     /// Changes of the headers that the client gets.
     #[serde(skip_serializing_if = "is_default")]
     pub response_headers: BTreeMap<String, HeaderRule>,
+    /// [Changes within headers](../proxy/rules.md#editing-redirects-and-cookies) of a response, one after the other.
+    #[serde(skip_serializing_if = "is_default")]
+    pub replace_in_response: Vec<Replacement>,
     /// For a status, `4xx` or `5xx`: what the client is shown instead of the proxy's line of text.
     #[serde(skip_serializing_if = "is_default")]
     pub error_pages: BTreeMap<Statuses, ErrorPage>,
@@ -105,6 +108,7 @@ impl Rules {
             ("rewrite", self.rewrite.as_ref().map_or(Ok(()), |rewrite| check_rewrite(rewrite, matched))),
             ("request_headers", header::check_request(&self.request_headers, matched)),
             ("response_headers", header::check_response(&self.response_headers, matched)),
+            ("replace_in_response", header::check_replacements(&self.replace_in_response, matched)),
             ("error_pages", self.error_pages.values().try_for_each(|error| error.page().check_given())),
         ];
         for (key, check) in checks {

@@ -3,6 +3,7 @@
 use quorate_command_line::{Line, Table, facts, left, right};
 use quorate_meter::{CertificateLine, Experiment, Figures, Overview, TargetLine};
 use quorate_service_catalog::experiment::{Difference, REQUESTS_MIN, Verdict};
+use serde_json::Value;
 
 use super::service::summary;
 
@@ -16,6 +17,7 @@ pub(super) fn lines(overview: &Overview) -> Vec<Line> {
         format!("{name}: {settings}served by {serving} of {} proxies; last {seconds:.1} s", overview.proxies.len());
     let mut lines = vec![title.into()];
     lines.extend(target_table(overview));
+    lines.extend(overview.settings.iter().flat_map(route_lines));
     if overview.queued > 0 || overview.refused > 0 {
         lines
             .push(format!("{} requests wait in queues, and {} were refused", overview.queued, overview.refused).into());
@@ -31,6 +33,31 @@ pub(super) fn lines(overview: &Overview) -> Vec<Line> {
     lines.extend(overview.certificates.iter().map(certificate_line));
     lines.extend(overview.experiment.iter().flat_map(experiment_lines));
     lines
+}
+
+/// The rules of the service, and then its routes in the order in which they are tried.
+fn route_lines(settings: &Value) -> Vec<Line> {
+    let mut lines = Vec::from_iter(settings.get("rules").map(|rules| format!("rules: {}", keys_of(rules).join(", "))));
+    for (route, number) in settings["routes"].as_array().into_iter().flatten().zip(1..) {
+        let conditions = Some(keys_of(route).join(", ")).filter(|all| !all.is_empty());
+        let to = route["to"].as_str().map(|to| format!("to {to}"));
+        let effects = Vec::from_iter(to.into_iter().chain(keys_of(&route["rules"])));
+        let effects = if effects.is_empty() { "to its own targets".to_owned() } else { effects.join(", ") };
+        lines.push(format!("route {number}: {} -> {effects}", conditions.as_deref().unwrap_or("all")));
+    }
+    lines.into_iter().map(Line::from).collect()
+}
+
+/// Each condition or rule with its value, unless that may have a secret or a whole page.
+fn keys_of(table: &Value) -> Vec<String> {
+    let written = |(key, value): (&String, &Value)| match (key.as_str(), value) {
+        ("to" | "rules", _) => None,
+        ("basic_auth" | "forward_auth" | "request_headers" | "error_pages", _) => Some(key.clone()),
+        ("answer", _) => Some(format!("answer {}", value["status"].as_u64().unwrap_or(200))),
+        (_, Value::String(text)) => Some(format!("{key} {text}")),
+        _ => Some(format!("{key} {value}")),
+    };
+    table.as_object().into_iter().flatten().filter_map(written).collect()
 }
 
 fn certificate_line(CertificateLine { proxies, report }: &CertificateLine) -> Line {
@@ -98,6 +125,8 @@ fn experiment_lines(experiment: &Experiment) -> Vec<Line> {
             has_intervals = true;
             lines.extend(facts(&[
                 ("  errors", difference(comparison.errors, 100.0, "points")),
+                ("  refusals", difference(comparison.refusals, 100.0, "points")),
+                ("  redirects", difference(comparison.redirects, 100.0, "points")),
                 ("  p50", difference(comparison.p50_ms, 1.0, "ms")),
                 ("  p99", difference(comparison.p99_ms, 1.0, "ms")),
             ]));

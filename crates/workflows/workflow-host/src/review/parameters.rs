@@ -56,7 +56,7 @@ const OWN: [OwnTask; 9] = [
     OwnTask { name: ("quorate", "changeService"), required: &["Service"], optional: &["IfGroups", "KeepServing", "Settings", "Targets"] },
     OwnTask {
         name: ("quorate", "readVerdict"), required: &["Service", "Group", "Seconds"],
-        optional: &["Baseline", "Comparisons", "FailingMax", "IfGroups", "LatencyMarginMs", "RuleOutPoints", "Tally"],
+        optional: &["Baseline", "Comparisons", "FailingMax", "IfGroups", "LatencyMarginMs", "RuleOutPoints", "StatusMarginPoints", "Tally"],
     },
     OwnTask { name: ("quorate", "sendSignal"), required: &["ExecutionArn", "Name"], optional: &["Id", "Payload"] },
     OwnTask { name: ("quorate", "waitForSignal"), required: &["Name"], optional: &[] },

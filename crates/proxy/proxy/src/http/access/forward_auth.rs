@@ -57,6 +57,10 @@ pub(super) async fn ask<'a>(judge: &'a Judge, head: &mut Outgoing<'a>, table: &T
     let request = question(judge, head);
     let mut question = Outgoing::for_client_of(head, &request);
     let url = describe(head, &mut question);
+    for (name, value) in &judge.fields {
+        question.edit().remove(name, Editor::Guard);
+        question.edit().add(name, value.as_bytes(), Editor::Guard);
+    }
     let mut trail = Trail::begin(head.session, &question);
     // `forward` logs a failed attempt, and the original request's trail has the rest.
     trail.is_settled = true;
@@ -99,7 +103,7 @@ fn question(judge: &Judge, original: &Outgoing<'_>) -> request::Parts {
     question
         .headers
         .extend(found().filter_map(|(name, value)| Some((name.clone(), HeaderValue::from_bytes(value).ok()?))));
-    if let Ok(host) = HeaderValue::from_bytes(original.host) {
+    if let Some(host) = judge.host.clone().or_else(|| HeaderValue::from_bytes(original.host).ok()) {
         question.headers.insert(header::HOST, host);
     }
     question

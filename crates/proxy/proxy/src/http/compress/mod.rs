@@ -62,11 +62,16 @@ pub(super) fn apply(
     }
     // Also if this client gets the original: a cache must know that another would not.
     add_vary(fields);
-    if exchange.is_at_end() || !may_transform(request) {
+    let is_head = request.method == Method::HEAD;
+    if exchange.is_at_end() && !is_head || !may_transform(request) {
         return exchange;
     }
     let offered = settings.encodings.as_deref().unwrap_or(Encoding::ALL);
     let Some(best) = negotiate(offered, &request.headers) else { return exchange };
+    if is_head {
+        describe_encoded(fields, best);
+        return exchange;
+    }
     let life = if is_type("text/event-stream", media_type(fields)) { Life::Long } else { Life::Short };
     let start = |encoding| Some((encoding, Encoder::new(encoding, length, life)?));
     let smallest = || negotiate(&[Encoding::Gzip], &request.headers).filter(|gzip| offered.contains(gzip));
@@ -74,6 +79,11 @@ pub(super) fn apply(
         counters.compressions_skipped.fetch_add(1, Relaxed);
         return exchange;
     };
+    describe_encoded(fields, encoding);
+    Box::new(Compressed::new(exchange, encoder))
+}
+
+fn describe_encoded(fields: &mut HeaderMap, encoding: Encoding) {
     for name in OF_THE_ORIGINAL {
         fields.remove(name);
     }
@@ -81,7 +91,6 @@ pub(super) fn apply(
     if let Some(tag) = weak_tag(fields) {
         fields.insert(header::ETAG, tag);
     }
-    Box::new(Compressed::new(exchange, encoder))
 }
 
 fn is_compressible(settings: &Compression, status: StatusCode, fields: &HeaderMap) -> bool {
@@ -115,8 +124,7 @@ fn is_type(pattern: &str, media_type: &[u8]) -> bool {
 
 /// HTTP/1.0 has no chunks, so its client could not tell a whole body from one that broke off.
 fn may_transform(request: &request::Parts) -> bool {
-    request.method != Method::HEAD
-        && request.version != Version::HTTP_10
+    request.version != Version::HTTP_10
         && !request.headers.contains_key(header::RANGE)
         && !has_token(&request.headers, header::CACHE_CONTROL, b"no-transform")
 }

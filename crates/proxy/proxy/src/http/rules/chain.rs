@@ -39,7 +39,7 @@ impl<'a> Chain<'a> {
     }
 
     /// The sets of rules, in the order in which the request meets them.
-    pub fn all(&self) -> impl Iterator<Item = &'a Rules> + use<'a> {
+    pub fn all(&self) -> impl DoubleEndedIterator<Item = &'a Rules> + use<'a> {
         [self.entry, self.route.and_then(Route::rules), self.destination].into_iter().flatten()
     }
 
@@ -107,6 +107,13 @@ impl<'a> Chain<'a> {
     pub fn intercept(&self, response: &mut response::Parts, head: &Outgoing<'_>) -> Option<Refusal> {
         let error = self.error_page(response.status).filter(|error| error.intercepts)?;
         (!refusal::is_grpc(head.request)).then(|| error.page.replace(response))
+    }
+
+    /// Edits what a target has written. The response meets the sets of rules in the opposite order.
+    pub fn replace_in(&self, response: &mut HeaderMap, head: &Outgoing<'_>) {
+        for replacement in self.all().rev().flat_map(|rules| &rules.replacements) {
+            replacement.apply(response, &Variables::new(head, self.route));
+        }
     }
 
     /// Changes the head of a response: a target's, or the proxy's own.

@@ -10,6 +10,7 @@
 //! | `redirect`, `answer`          | the most specific           | `page`      |
 //! | `rewrite`, `request_headers`  | all, one after the other    | `url`, `fields` |
 //! | `error_pages`                 | the most specific           | `page`      |
+//! | `replace_in_response`         | all, the last set first     | `replace`   |
 //! | `response_headers`            | all, one after the other    | `fields`    |
 //! | `compress`                    | the most specific           | `chain`     |
 //!
@@ -18,6 +19,7 @@
 mod chain;
 mod fields;
 mod page;
+mod replace;
 #[cfg(test)]
 mod tests;
 mod url;
@@ -29,6 +31,7 @@ use quorate_service_catalog::rules::{self as written, BodyLimit, Compress, Https
 pub(super) use self::chain::Chain;
 use self::fields::FieldRule;
 use self::page::{ErrorPage, Page};
+use self::replace::Replacement;
 use super::Route;
 use crate::guard::{Gate, Guards};
 
@@ -41,6 +44,7 @@ pub(crate) struct Rules {
     rewrite: Option<UrlTemplate>,
     request_fields: Vec<FieldRule>,
     response_fields: Vec<FieldRule>,
+    replacements: Vec<Replacement>,
     error_pages: Vec<ErrorPage>,
     compress: Option<Compress>,
 }
@@ -76,6 +80,7 @@ impl Rules {
             rewrite: rules.rewrite.as_ref().map(UrlTemplate::of_rewrite).transpose()?,
             request_fields: FieldRule::of_request(&rules.request_headers)?,
             response_fields: FieldRule::of_response(&rules.response_headers)?,
+            replacements: rules.replace_in_response.iter().map(Replacement::new).collect::<Result<_, _>>()?,
             error_pages: rules.error_pages.iter().map(ErrorPage::load).collect::<Result<_, _>>()?,
             compress: rules.compress.clone(),
         })))
