@@ -37,7 +37,7 @@ def latencies_ms(api: StepFunctions, machine: str, label: str, seconds: float) -
     times: list[float] = []
     end = time.monotonic() + seconds
     while (begun := time.monotonic()) < end:
-        ended = api.call("Quorate.WaitForExecution", executionArn=api.begin(machine, f"{label}-{len(times)}"))
+        ended = api.call("Quorate.WaitForExecution", executionArn=api.begin(machine, f"{label}-{len(times)}"), waitMillis=10_000)
         assert ended["status"] == "SUCCEEDED", json.dumps(ended)
         times.append((time.monotonic() - begun) * 1000)
     return [statistics.median(times), statistics.quantiles(times, n=100)[-1]]

@@ -318,6 +318,8 @@ export type ClusterStatus = {
   stuck_executions: number;
   failing_machines: Array<MachineEnds>;
   unserved_queues: Array<UnservedQueue>;
+  failing_triggers: Int;
+  refusing_receivers: Array<string>;
   branches_in_doubt: number;
   system: Array<number>;
   system_answered: Array<number>;
@@ -333,6 +335,8 @@ export type ClusterStatus = {
 export type Comparison = {
   verdict: Verdict;
   errors: GroupDifference | null;
+  refusals: GroupDifference | null;
+  redirects: GroupDifference | null;
   p50_ms: GroupDifference | null;
   p99_ms: GroupDifference | null;
 };
@@ -372,6 +376,8 @@ export type Copies = {
 export type Counts = {
   requests: Int;
   errors: Int;
+  refusals: Int;
+  redirects: Int;
   abandoned: Int;
   latency: Histogram;
 };
@@ -642,6 +648,8 @@ export type FleetStatus = {
 export type ForwardAuth = {
   service: string;
   path?: string;
+  host?: string;
+  headers?: Record<string, string>;
   copy_headers?: Array<string>;
   sign_in?: string;
 };
@@ -724,6 +732,11 @@ export type Health = {
   host?: string;
   status?: number;
   grpc_service?: string;
+  send?: string;
+  expect?: string;
+  command?: string;
+  tls?: boolean;
+  ca?: string;
   port?: number;
   interval?: string;
   timeout?: string;
@@ -1453,6 +1466,12 @@ export type Relation = {
 
 export type Released = LockRow | Empty;
 
+export type Replacement = {
+  header: string;
+  pattern: string;
+  with: string;
+};
+
 export type ReportList = {
   age_ms: number;
   reports: Record<string, ProxyReport>;
@@ -1517,6 +1536,9 @@ export type Route = {
   path?: string;
   pattern?: string;
   headers?: Record<string, string>;
+  header_patterns?: Record<string, string>;
+  cookie_patterns?: Record<string, string>;
+  query?: Record<string, string>;
   to?: string;
   rules?: Rules;
 };
@@ -1535,6 +1557,7 @@ export type Rules = {
   rewrite?: string;
   request_headers?: Record<string, HeaderRule>;
   response_headers?: Record<string, HeaderRule>;
+  replace_in_response?: Array<Replacement>;
   error_pages?: Record<string, ErrorPage>;
   compress?: boolean | Compression;
 };
@@ -1614,9 +1637,11 @@ export type Service = {
   groups?: Record<string, number>;
   sticky?: string;
   affinity?: string;
+  cookie_same_site?: "lax" | "strict" | "none";
   connections_max?: number;
   queue?: Queue;
   outliers?: Outliers;
+  backups?: "all" | "first";
   slow_start?: string;
   health?: Health;
   close_on_down?: boolean;
@@ -1627,6 +1652,7 @@ export type Service = {
   trusted_proxies?: Array<string>;
   client_address_header?: string;
   retries?: Retries;
+  retry_statuses?: Array<number>;
   timeouts?: Timeouts;
 };
 
