@@ -256,6 +256,7 @@ impl Balancer {
         self.change(place.slot, now, |target, settings, now| {
             target.on_outcome(outcome, peers, place.started, settings, now)
         });
+        self.peers.suspect.take_if(|suspect| *suspect != place.slot || outcome == Outcome::Success);
         if outcome == Outcome::Success {
             self.peers.on_success(place.slot, place.page, self.now);
         } else if outcome == Outcome::BadAnswer
@@ -437,10 +438,9 @@ impl Balancer {
     }
 
     fn choose_beside_suspect(&mut self, pool: usize, wish: &Wish) -> Option<Slot> {
-        let is_here = |slot: &mut Slot| {
-            wish.avoid.is_empty() && self.targets[slot.index()].seat.is_some_and(|seat| seat.0 == pool)
-        };
-        let suspect = self.peers.suspect.take_if(is_here)?;
+        let is_here =
+            |slot: &Slot| wish.avoid.is_empty() && self.targets[slot.index()].seat.is_some_and(|seat| seat.0 == pool);
+        let suspect = self.peers.suspect.filter(is_here)?;
         self.choose(pool, &Wish { avoid: &[suspect], ..*wish })
     }
 

@@ -8,7 +8,7 @@
 //!
 //! A bad answer may be the page's fault, or that of a shared database. So it counts only for a page that is new in the row, or that
 //! a peer has served well since the row began. And it ejects only if a peer has succeeded in that time, and has not failed since. A
-//! policy may give the peers nothing, so after each `errors` bad answers one request avoids the target.
+//! policy may give the peers nothing, so after each `errors` bad answers requests avoid the target until a peer has answered.
 //!
 //! The next pause begins when the trial request is sent. So a trial that hangs, or whose client leaves, needs no care.
 //!

@@ -14,7 +14,7 @@ pub(crate) struct Peers {
     pub latest: Option<(Slot, Duration)>,
     /// Pages, each with the target that has served it last, and when. Empty until the first success.
     pages: Vec<Option<(u32, Slot, Duration)>>,
-    /// A target that the next request avoids, since nothing shows whether its peers would do better.
+    /// A target that requests avoid until a peer has answered one, since nothing shows whether its peers would do better.
     pub suspect: Option<Slot>,
 }
 

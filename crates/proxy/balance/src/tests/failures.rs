@@ -80,6 +80,21 @@ fn a_target_with_only_bad_answers_is_ejected_also_where_the_policy_would_ask_no_
 }
 
 #[test]
+fn a_target_that_fails_fast_gets_few_requests_before_its_slow_peers_have_answered() {
+    let mut bench = Bench::new(settings(Policy::LeastConnections, &[1; 3]));
+    let mut errors = 0;
+    for _ in 0..100 {
+        let mut place = bench.hold(0);
+        if bench.position(&place) == 0 {
+            errors += 1;
+            bench.balancer.on_outcome(&mut place, Outcome::BadAnswer, bench.now);
+            bench.balancer.release(place, bench.now);
+        }
+    }
+    assert_eq!(errors, 5);
+}
+
+#[test]
 fn a_panic_uses_targets_with_errors_but_not_dead_ones() {
     let share_of_first = |count, outcome| {
         let mut bench = Bench::new(settings(Policy::RoundRobin, &[1; 4]));
