@@ -113,11 +113,13 @@ def test_parts_of_a_targets_redirect_and_cookie_are_replaced(site):
 
 def test_an_answer_with_a_listed_status_is_retried_where_that_is_safe(binary):
     port = free_port()
-    with Origin("busy", lambda request: Response(int(request.path[1:]), b"busy")) as busy, Origin("free") as free:
-        with Proxy(binary, service("web", port, [busy.address, free.address], "retry_statuses = [503]\noutliers.errors = 0")):
-            assert {fetch(port, "/503").body for _ in range(4)} == {b"free"} and busy.requests
-            for path, method, body in (("/500", "GET", None), ("/503", "POST", None), ("/503", "PUT", b"a")):
-                assert {fetch(port, path, method, body=body).body for _ in range(2)} == {b"busy", b"free"}
+    with (
+        Origin("busy", lambda request: Response(int(request.path[1:]), b"busy")) as busy, Origin("free") as free,
+        Proxy(binary, service("web", port, [busy.address, free.address], "retry_statuses = [503]\noutliers.errors = 0")),
+    ):
+        assert {fetch(port, "/503").body for _ in range(4)} == {b"free"} and busy.requests
+        for path, method, body in (("/500", "GET", None), ("/503", "POST", None), ("/503", "PUT", b"a")):
+            assert {fetch(port, path, method, body=body).body for _ in range(2)} == {b"busy", b"free"}
 
 
 def test_the_question_of_a_forwarded_authentication_has_its_own_host_and_headers(site):

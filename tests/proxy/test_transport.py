@@ -424,7 +424,8 @@ def test_a_target_whose_own_certificate_is_trusted_may_have_any_name(binary, ca)
     context.load_cert_chain(ca.cert("target"), ca.key("target"))
     trusted = {free_port(): file for file in (ca.cert("target"), ca.cert(), ca.cert("server"))}
     with Origin(tls=context) as origin:
-        with Proxy(binary, "".join(service(f"s{port}", port, [origin.address], f'target_tls.ca = "{file}"') for port, file in trusted.items())):
+        toml = "".join(service(f"s{port}", port, [origin.address], f'target_tls.ca = "{file}"') for port, file in trusted.items())
+        with Proxy(binary, toml):
             assert [fetch(port).status for port in trusted] == [200, 502, 502]
 
 

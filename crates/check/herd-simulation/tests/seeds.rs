@@ -11,7 +11,7 @@ fn simulate(seeds: std::ops::Range<u64>, settings: Settings) -> Report {
 
 #[test]
 fn herd_keeps_its_claims_and_reaches_every_outcome() {
-    let report = simulate(0..100, Settings::default());
+    let report = simulate(0..300, Settings::default());
     assert!(report.failure.is_none(), "{report}");
     assert_eq!(report.never_happened(), [""; 0]);
 }

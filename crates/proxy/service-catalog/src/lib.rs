@@ -13,7 +13,7 @@
 //!  target affinity election health tls acme)
 //! settings balancing key timeouts
 //! address
-//! text
+//! pattern text
 //! ```
 
 mod acme;

@@ -105,10 +105,10 @@ async fn every_operation_checks_a_permission_on_the_resource_that_it_names() {
         let begins = |words: &[&str]| words.iter().any(|word| operation.starts_with(word));
         let kind = if operation.contains("Activit") { "Activity" } else { "Machine" };
         let expected = match operation {
-            _ if begins(&["Draw", "Exchange", "SendTask", "Validate"]) => "User".to_owned(),
+            _ if begins(&["Draw", "Exchange", "SendTask", "TestDefinition", "Validate"]) => "User".to_owned(),
             "TestState" => "Machine(Change, None)".to_owned(),
             "ListActivities" | "ListStateMachines" | "ListOperations" => format!("{kind}(See, None)"),
-            _ if begins(&["Start", "Stop", "Park", "Redrive", "GetActivityTask", "UpdateMapRun"]) => {
+            _ if begins(&["Start", "Signal", "Stop", "Park", "Redrive", "GetActivityTask", "UpdateMapRun"]) => {
                 format!("{kind}(Run, Some(\"m\"))")
             }
             _ if begins(&["Count", "Find", "WaitFor", "Describe", "List", "Get"]) => {

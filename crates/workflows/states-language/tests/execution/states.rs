@@ -55,7 +55,7 @@ fn heartbeats_put_off_a_timeout_that_starts_with_the_claim() {
     assert_eq!(driver.claim("a").0, first);
     driver.now += 4000;
     driver.apply(Input::Heartbeat(first));
-    assert_eq!(driver.tick(), 5000);
+    assert_eq!(driver.tick(), 6250, "with a quarter as slack");
     assert_eq!(driver.try_apply(Input::Heartbeat(first)), Err(Refusal::TaskGone));
     assert_eq!(driver.news(), "ExecutionStarted TaskStateEntered ActivityScheduled ActivityStarted ActivityTimedOut");
     driver.tick();
