@@ -359,8 +359,12 @@ async fn live(world: Arc<World>) {
         sleep(pause).await;
     }
     let operations = people::unfinished_operations(&world).await;
+    world.state().judge_rest(&operations);
+    // A schedule may have ticked while the operations were read.
+    while world.state().messages.unfinished().is_some() && world.elapsed() < limit {
+        sleep(LOOK_INTERVAL).await;
+    }
     let mut state = world.state();
-    state.judge_rest(&operations);
     if let Some((claim, reason)) = state.messages.unfinished() {
         state.log.refute(claim, reason);
     }
