@@ -144,3 +144,12 @@ fn a_trigger_that_loses_a_message_or_takes_it_twice_is_refuted() {
 fn a_status_event_that_is_sent_only_once_is_refuted() {
     assert_refuted(Guarantee::Events, Mutant::PostsOnce);
 }
+
+/// A slow read of a book, a redrive at a node that has not heard of the limit, and a keeper whose clock jumps back.
+#[test]
+fn limits_hold_in_rare_histories() {
+    for seed in [4521, 5442, 5889] {
+        let report = simulate(seed..seed + 1, Settings::default());
+        assert!(report.failure.is_none(), "{report}");
+    }
+}

@@ -128,7 +128,7 @@ impl Admission {
         if arn.is_some() {
             self.issue_tickets(watch.subject).await;
         }
-        let mut book = Book::read(shard, watch.subject, arn, known.revision, self.time.now()).await?;
+        let mut book = Book::read(shard, watch.subject, arn, known.revision).await?;
         let mut visits = Visits { due: book.running(), ..Visits::default() };
         let mut compared = Instant::now();
         loop {

@@ -69,13 +69,7 @@ pub(crate) struct Book {
 
 impl Book {
     /// `arn` names the subject if it had a limit at `policies_revision`.
-    pub async fn read(
-        shard: &Shard,
-        subject: Id,
-        arn: Option<&str>,
-        policies_revision: u64,
-        now: Millis,
-    ) -> Result<Self, Error> {
+    pub async fn read(shard: &Shard, subject: Id, arn: Option<&str>, policies_revision: u64) -> Result<Self, Error> {
         let mut book = Self { subject, policies_revision, ..Self::default() };
         if let Some(arn) = arn
             && let Some(stored) = shard.get(&layout::document(&Policy::key(arn))).await?
@@ -87,11 +81,7 @@ impl Book {
         let mut span = layout::book_entries(subject);
         while let found @ [.., last] = &shard.first(span.clone(), READS_MAX).await?[..] {
             for stored in found {
-                let mut entry: Entry = decode(&stored.value)?;
-                if let Period::Since(begun) = &mut entry.period {
-                    *begun = now.min(*begun); // the clock of an earlier keeper may have been ahead
-                }
-                book.set(layout::holder_in(&stored.key), entry);
+                book.set(layout::holder_in(&stored.key), decode(&stored.value)?);
             }
             span = layout::after(&last.key, &span);
         }
@@ -154,6 +144,10 @@ impl Book {
     /// Ends the periods that are over, and returns when the next one is.
     pub fn end_periods(&mut self, now: Millis) -> Option<Millis> {
         let length = self.limit.period_seconds.unwrap_or(1) * 1000;
+        // This clock or that of an earlier keeper may have been ahead.
+        while let Some(&(_, holder)) = self.periods.last().filter(|(begun, _)| *begun > now) {
+            self.set(holder, Entry { period: Period::Since(now), ..self.entries[&holder] });
+        }
         loop {
             let (begun, holder) = *self.periods.first()?;
             if begun + length > now {

@@ -106,7 +106,11 @@ impl Api {
         if record.map_run_arn.is_some() && record.execution.describe().status != Status::Running {
             return Err(refused("Execution was started by a Map Run. Redrive its parent execution."));
         }
-        if self.find_machine(&arn.machine()).await?.is_none_or(|machine| machine.value.is_deleting)
+        let machine = self.find_machine(&arn.machine()).await?;
+        if machine.as_ref().is_some_and(|machine| machine.value.is_limited) {
+            self.herd.policies.learn_limit_of(&arn.machine()).await?;
+        }
+        if machine.is_none_or(|machine| machine.value.is_deleting)
             && record.execution.describe().status != Status::Running
         {
             return Err(refused("State machine is in DELETING status"));
