@@ -34,7 +34,7 @@ pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest answer, and the longest file with a token.
 pub(crate) const BYTES_MAX: usize = 64 << 10;
 
-/// Who gives the node its key.
+/// The issuer of the node's key.
 #[derive(Clone, Debug)]
 pub enum Issuer {
     /// The metadata service at this URL.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_states_language::execution::Status;
 
-/// Who is told. The numbers are a stored format.
+/// A receiver of notices. The numbers are a stored format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Audience {
     /// A bus of EventBridge gets status events.
@@ -17,7 +17,7 @@ pub enum Audience {
 
 pub(crate) const AUDIENCES: [Audience; 3] = [Audience::Bus, Audience::Webhook, Audience::Collector];
 
-/// Who wants to be told what.
+/// The audiences, and the statuses that they are told of.
 #[derive(Clone, Debug, Default)]
 pub struct Subscriptions {
     /// Those who are told.

@@ -179,7 +179,7 @@ impl Book {
         vec![is_at(head, self.revision), policies]
     }
 
-    /// Drops an entry that no longer counts.
+    /// Drops an entry that counts for nothing.
     fn set(&mut self, holder: Holder, entry: Entry) {
         let old = self.entries.remove(&holder);
         if let Some(Entry { period: Period::Since(begun), .. }) = old {

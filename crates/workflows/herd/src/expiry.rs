@@ -35,7 +35,7 @@ const AT_ONCE: usize = 64;
 /// What has become of an execution that was to be removed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Removal {
-    /// It no longer exists.
+    /// It does not exist.
     Gone,
     /// It has something left to do, or has just changed.
     Kept,

@@ -116,7 +116,7 @@ impl Outbox {
         !deletes.is_empty() && shard.write(Vec::new(), deletes).await.is_ok()
     }
 
-    /// Rule 4. It also holds for an audience that the settings no longer have.
+    /// Rule 4. It also holds for an audience that the settings lack.
     pub(crate) async fn drop_old(&self, shard: &Shard) -> Result<(), Error> {
         for audience in AUDIENCES {
             let before = self.time.now().saturating_sub(audience.patience().as_millis() as u64);

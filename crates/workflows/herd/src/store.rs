@@ -64,7 +64,7 @@ pub trait Cluster: Send + Sync {
         quorate_model::LEVEL_MAX
     }
 
-    /// Who is told about executions. It never changes.
+    /// The audiences that are told about executions. They never change.
     fn subscriptions(&self) -> &Subscriptions {
         const { &Subscriptions { audiences: Vec::new(), statuses: Vec::new() } }
     }

@@ -117,7 +117,7 @@ pub struct Monitored {
     pub stuck_after: Duration,
     /// How many triggers have a problem. Only the node that follows them counts.
     pub failing_triggers: u64,
-    /// Who has lately failed to take status events or spans.
+    /// The receivers that have lately failed to take status events or spans.
     pub refusing_receivers: Vec<String>,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The addresses come from the system's resolver, so /etc/hosts, search domains and NSS work as for every other program. That resolver
 //! does not tell how long they are valid, so [`super::ttl`] asks for that. A failed lookup keeps the last addresses, since a resolver
-//! that is down says nothing about the targets. But a name that no longer exists loses them, since they may be somebody else's now.
+//! that is down says nothing about the targets. But a name that the resolver denies loses them, since they may be somebody else's.
 //!
 //! Rejected: taking the addresses from a DNS library too. It would not know NSS, and would disagree with the other programs of the machine.
 

@@ -32,7 +32,7 @@ pub enum ScheduleCommand {
     /// Delete a schedule.
     #[command(after_help = EXAMPLES)]
     Delete(Named),
-    /// Let a schedule start nothing for now. The ticks of the pause are not made up for.
+    /// Let a schedule start nothing until it is resumed. The ticks of the pause are not made up for.
     #[command(after_help = EXAMPLES)]
     Pause(Named),
     /// Let a schedule go on with its next tick.

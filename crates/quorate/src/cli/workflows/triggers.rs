@@ -34,7 +34,7 @@ pub enum TriggerCommand {
         /// The state machine.
         machine: String,
     },
-    /// Let a trigger start nothing for now.
+    /// Let a trigger start nothing until it is resumed.
     #[command(after_help = EXAMPLES)]
     Pause(Named),
     /// Let a trigger go on where it was.

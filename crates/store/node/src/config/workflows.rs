@@ -77,7 +77,7 @@ pub struct AwsConfig {
     pub endpoint: Option<String>,
     /// The region of all calls. Default: that of each state machine.
     pub region: Option<String>,
-    /// Who gives the node its key: `instance`, `container` or `web_identity`.
+    /// The issuer of the node's key: `instance`, `container` or `web_identity`.
     pub credentials: Option<String>,
     /// The name of the key.
     pub access_key_id: Option<String>,

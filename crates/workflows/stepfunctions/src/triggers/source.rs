@@ -5,7 +5,7 @@ use futures_util::future::BoxFuture;
 use crate::catalog::TriggerSource;
 use crate::exception::Exception;
 
-/// Who reads what.
+/// A trigger's source, and the rights with which it is read.
 #[derive(Clone, Debug)]
 pub struct Subscriber {
     /// What is read.

@@ -26,7 +26,7 @@ const SPANS_MAX: usize = 2_048;
 
 type Outcome = Result<(), String>;
 
-/// Who the settings want to be told what.
+/// The audiences and the statuses that the settings name.
 pub(crate) fn subscriptions(config: Option<&StatusEventsConfig>, is_traced: bool) -> Result<Subscriptions, String> {
     let all = || ENDS.into_iter().chain([Status::Running]);
     let mut subscriptions = Subscriptions {

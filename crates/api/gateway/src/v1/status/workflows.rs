@@ -43,7 +43,7 @@ pub struct WorkflowTroubles {
     /// How many triggers cannot read their source, or start an execution.
     #[serde(default)]
     pub failing_triggers: u64,
-    /// Who has failed to take status events or spans in the last 30 s: `bus`, `webhook` or `collector`.
+    /// The receivers that have failed to take status events or spans in the last 30 s: `bus`, `webhook` or `collector`.
     #[serde(default)]
     pub refusing_receivers: BTreeSet<String>,
 }
