@@ -4,8 +4,14 @@
 from __future__ import annotations
 
 import argparse
+import asyncio
+import contextlib
 import json
+import multiprocessing
 import pathlib
+import re
+import signal
+import socket
 import statistics
 import sys
 import time
@@ -13,23 +19,29 @@ from concurrent.futures import ThreadPoolExecutor
 
 sys.path[:0] = [str(pathlib.Path(__file__).resolve().parents[2] / folder) for folder in ("bench", "tests")]
 from common import ROOT, say, short, table
-from rig import Cluster, workspace
-from workflows.callee import Callee, Handler
+from rig import HOST, Cluster, workspace
 from workflows.states import StepFunctions, sequence, task
 
 SLOW_S = 10
 
 
-class Functions(Callee):
-    request_queue_size = 1024
+async def function(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    with contextlib.closing(writer), contextlib.suppress(OSError, EOFError):
+        while head := await reader.readuntil(b"\r\n\r\n"):
+            await reader.readexactly(int(re.findall(rb"(?i)content-length: *(\d+)", head)[0]))
+            await asyncio.sleep(SLOW_S if b"/slow/" in head else 0)
+            writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
 
 
-class Function(Handler):
-    def do_POST(self) -> None:
-        self.rfile.read(int(self.headers["Content-Length"]))
-        time.sleep(SLOW_S if "slow" in self.path else 0)
-        self.send_response(200)
-        self.end_headers()
+def serve_functions(listener: socket.socket) -> None:
+    """In a process of its own and without threads, or else the client would wait for Python's lock whenever slow calls end."""
+
+    async def serve() -> None:
+        server = await asyncio.start_server(function, sock=listener, backlog=1024)
+        await server.serve_forever()
+
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    asyncio.run(serve())
 
 
 def latencies_ms(api: StepFunctions, machine: str, label: str, seconds: float) -> list[float]:
@@ -49,7 +61,10 @@ def main() -> None:
     parser.add_argument("--tasks", type=int, default=10_000, help=f"how many wait for a function that takes {SLOW_S} s")
     parser.add_argument("--seconds", type=float, default=2 * SLOW_S, help="for how long each latency is measured")
     args = parser.parse_args()
-    with workspace() as home, Functions(Function) as functions, StepFunctions(Cluster(args.binary, home, settings=functions.settings).up()) as api:
+    listener = socket.create_server((HOST, 0))
+    multiprocessing.Process(target=serve_functions, args=(listener,), daemon=True).start()
+    settings = f'[workflows]\nlambda_endpoint = "http://{HOST}:{listener.getsockname()[1]}"\n'
+    with workspace() as home, StepFunctions(Cluster(args.binary, home, settings=settings).up()) as api:
         slow, quick = (api.create(name, sequence(task("lambda:invoke", Parameters={"FunctionName": name}))) for name in ("slow", "quick"))
         alone = latencies_ms(api, quick, "alone", args.seconds)
         with ThreadPoolExecutor(16) as pool:
