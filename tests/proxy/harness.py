@@ -128,7 +128,7 @@ class Nginx(Server):
 
 def _ports_in(text: str, keys: str) -> list[int]:
     lines = re.findall(rf"(?:^|[{{;])\s*(?:{keys})\s[^\n;]*", text, re.MULTILINE)
-    return [int(port) for line in lines for port in re.findall(r":(\d+)\b(?![\]:])", line) if port != "0"]
+    return sorted({int(port) for line in lines for port in re.findall(r":(\d+)\b(?![\]:])", line) if port != "0"})
 
 
 def program(name: str) -> str:

@@ -27,7 +27,7 @@ class Pebble(contextlib.ExitStack):
 
     def __init__(self, refused_nonces_percent: int = 0, **settings: object) -> None:
         super().__init__()
-        self.port, management, dns, self.http_port, self.tls_port = (free_port() for _ in range(5))
+        self.port, management, dns, self.dns_management, self.http_port, self.tls_port = (free_port() for _ in range(6))
         self.ca = Authority(new_folder("pebble") / "ca", "pebble's servers")
         self.ca.issue("server")
         self.client = ssl.create_default_context(cafile=self.ca.cert())
@@ -37,8 +37,8 @@ class Pebble(contextlib.ExitStack):
         self.intercept: Callable[[Request], Response | None] = self.forward
 
         unused = [f"-{name}=" for name in ("http01", "https01", "tlsalpn01", "defaultIPv6")]
-        command = [program("pebble-challtestsrv"), f"-dns01={HOST}:{dns}", f"-management={HOST}:{free_port()}", *unused]
-        self.enter_context(Server("dns")).start(command, [dns])
+        command = [program("pebble-challtestsrv"), f"-dns01={HOST}:{dns}", f"-management={HOST}:{self.dns_management}", *unused]
+        self.enter_context(Server("dns")).start(command, [dns, self.dns_management])
         server = self.enter_context(Server("pebble.json"))
         files = {"certificate": str(self.ca.cert("server")), "privateKey": str(self.ca.key("server"))}
         addresses = {"listenAddress": f"{HOST}:{self.port}", "managementListenAddress": f"{HOST}:{management}"}
@@ -66,6 +66,16 @@ class Pebble(contextlib.ExitStack):
     def acme(self, *domains: str, **more: object) -> dict[str, Any]:
         """The value of `tls.acme`."""
         return {"domains": domains, "directory": f"https://{self.relay.address}/dir", "ca": str(self.ca.cert()), **more}
+
+    def flags(self, *more: str) -> list[str]:
+        """Make a proxy order from this CA for its sites, and serve them on the ports that it checks."""
+        acme = [f"directory=https://{self.relay.address}/dir", f"ca={self.ca.cert()}", *more]
+        return [f"--https={HOST}:{self.tls_port}", f"--http={HOST}:{self.http_port}", *(f"--acme={setting}" for setting in acme)]
+
+    def lead(self, domain: str, address: str | None) -> None:
+        """Gives a name another address on loopback, or the usual one again."""
+        request = {"host": f"{domain}.", "addresses": [address]}
+        assert fetch(self.dns_management, "/add-a" if address else "/clear-a", "POST", body=json.dumps(request).encode()).status == 200
 
     def serial(self, connection: socket.socket, domain: str) -> str | None:
         """Of the certificate that the server shows for the domain, if that is from this CA. It closes the connection."""

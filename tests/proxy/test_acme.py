@@ -168,9 +168,9 @@ class Machine(contextlib.ExitStack):
         for forwarder in forwarders:
             self.enter_context(forwarder)
 
-    def start(self) -> None:
+    def start(self, *more: str) -> None:
         with network_of(self.network):
-            flags = ("--threads", 1, "--state", self.state)
+            flags = ("--threads", 1, "--state", self.state, *more)
             self.proxy = self.enter_context(Proxy(self.operator.cluster.binary, None, *flags, environment=self.operator.environment))
         self.proxy.says("serving with")
 
@@ -259,7 +259,7 @@ def test_three_proxies_get_and_renew_one_certificate_while_the_ordering_one_is_k
         create_services(operator, pebble, targets=[origin.address])
         for machine in machines:
             machine.start()
-        until("all follow the record", lambda: len(operator.do("get --prefix --keys-only quorate/acme/web/proxies/").split()) == 3)
+        until("all follow the record", lambda: len(operator.do("get --prefix --keys-only quorate/acme/_proxies/").split()) == 3)
         saboteur.orders_allowed.release()
         first = until("the survivors have a certificate", common_serial, despite=(ConnectionError,))
         assert (len(saboteur.killed), pebble.count(ORDER)) == (1, 1)

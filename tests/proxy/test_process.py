@@ -101,11 +101,11 @@ WRONG_FILES = {
     "a capital in a name": ("[services.Web]\n", ":1: services.Web", "small letters"),
     "an empty file": ("", ": there is no service", "[services.web]"),
     "Windows-1252": (f"# größer\n{WEB}".encode("cp1252"), ":1:", "UTF-8"),
-    "5 MiB": (b"#" * (5 << 20), ": the file is larger", "4 MiB"),
+    "17 MiB": (b"#" * (17 << 20), ": the file is larger", "16 MiB"),
     "deep nesting": (WEB + "routes = " + "[" * 100_000, ":3:", ""),
     "too many targets": (service("web", None, [f"a:{port + 1}" for port in range(10_001)]), ":2: services.web.targets", "at most 10000"),
     "too many routes": (WEB + "routes = [" + '{ to = "web" },' * 1001 + "]", ":3: services.web.routes", "at most 1000"),
-    "too many services": ("".join(f"[services.s{number:04}]\n" for number in range(1001)), ":1001:", "more than 1000 services"),
+    "too many services": ("".join(f"[services.s{number:05}]\n" for number in range(20_001)), ":20001:", "more than 20000 services"),
 }
 
 

@@ -2,13 +2,13 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::NoClientAuth;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{NoClientAuth, ServerSessionMemoryCache, StoresServerSessions};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, HandshakeKind, ServerConfig, SignatureScheme,
 };
@@ -29,6 +29,8 @@ use crate::{Certificate, Error, Identity, Policy, Stream, Trust};
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long, and for how many bytes, the server waits for a refused client to close the connection.
 const LINGER: (Duration, u64) = (Duration::from_millis(500), 64 << 10);
+/// How many sessions an acceptor keeps for resumption, as rustls does.
+const SESSIONS_MAX: usize = 256;
 /// The first byte of every TLS connection.
 const HANDSHAKE_RECORD: u8 = 0x16;
 
@@ -66,6 +68,7 @@ impl Acceptor {
         };
         let builder = policy.server()?.with_client_cert_verifier(Arc::clone(&verifier));
         let mut config = builder.with_cert_resolver(identity.resolver());
+        config.session_storage = Arc::new(Sessions::default());
         config.alpn_protocols = alpn.iter().map(|name| name.to_vec()).collect();
         Ok(Self { config: Arc::new(config), verifier })
     }
@@ -131,6 +134,28 @@ pub async fn starts_with_tls(socket: &TcpStream) -> io::Result<bool> {
     let mut first = [0];
     let len = timeout(HANDSHAKE_TIMEOUT, socket.peek(&mut first)).await??;
     if len == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(first == [HANDSHAKE_RECORD]) }
+}
+
+/// rustls's cache, which takes 30 KB from its first session on. Most of thousands of sites have no client for long.
+#[derive(Debug, Default)]
+struct Sessions(OnceLock<Arc<ServerSessionMemoryCache>>);
+
+impl StoresServerSessions for Sessions {
+    fn put(&self, key: Vec<u8>, value: Vec<u8>) -> bool {
+        self.0.get_or_init(|| ServerSessionMemoryCache::new(SESSIONS_MAX)).put(key, value)
+    }
+
+    fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
+        self.0.get()?.get(key)
+    }
+
+    fn take(&self, key: &[u8]) -> Option<Vec<u8>> {
+        self.0.get()?.take(key)
+    }
+
+    fn can_cache(&self) -> bool {
+        true
+    }
 }
 
 #[derive(Debug)]

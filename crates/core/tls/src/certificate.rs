@@ -9,7 +9,7 @@ use rustls::server::ParsedCertificate;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use x509_parser::asn1_rs::FromDer as _;
-use x509_parser::extensions::GeneralName;
+use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::public_key::PublicKey;
 use x509_parser::x509::{SubjectPublicKeyInfo, X509Name, X509Version};
 
@@ -150,6 +150,17 @@ impl Certificate {
     #[must_use]
     pub fn is_valid_for(&self, host: &str) -> bool {
         ServerName::try_from(host).is_ok_and(|name| verify_name(&self.der, &name).is_ok())
+    }
+
+    /// What names it at its CA: the identifier of the issuer's key, and the serial number as it is encoded (RFC 9773, section 4.1).
+    #[must_use]
+    pub fn identifier_at_issuer(&self) -> Option<[Vec<u8>; 2]> {
+        let (_, parsed) = x509_parser::parse_x509_certificate(&self.der).ok()?;
+        let issuer_key = parsed.extensions().iter().find_map(|extension| match extension.parsed_extension() {
+            ParsedExtension::AuthorityKeyIdentifier(authority) => authority.key_identifier.as_ref(),
+            _ => None,
+        })?;
+        Some([issuer_key.0.to_vec(), parsed.raw_serial().to_vec()])
     }
 
     /// The SHA-256 of its public key.

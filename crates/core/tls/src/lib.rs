@@ -8,7 +8,8 @@
 //! | [`Policy`]      | the allowed versions and cipher suites                  |
 //! | [`Acceptor`]    | the server's side of a handshake                        |
 //! | [`Connector`]   | the client's side of a handshake                        |
-//! | [`Proofs`]      | the answers to ACME's challenge in a handshake          |
+//! | [`Hello`]       | a handshake whose acceptor the client's name chooses    |
+//! | [`Proof`]       | the answer to ACME's challenge in a handshake           |
 //! | [`Rehearsal`]   | a handshake in memory, which checks settings            |
 //! | [`Stream`]      | a connection with or without TLS                        |
 //! | [`Authority`]   | a CA that issues certificates                           |
@@ -22,6 +23,7 @@ mod connector;
 mod ecdsa;
 mod error;
 pub mod file;
+mod hello;
 mod identity;
 mod issue;
 mod policy;
@@ -34,9 +36,10 @@ mod trust;
 
 pub use acceptor::{Acceptor, Clients, HANDSHAKE_TIMEOUT, starts_with_tls};
 pub use certificate::{Certificate, date};
-pub use challenge::Proofs;
+pub use challenge::Proof;
 pub use connector::{ClientOptions, Connector, Servers, host_of};
 pub use error::Error;
+pub use hello::Hello;
 pub use identity::Identity;
 pub use issue::{Authority, Key, Subject};
 pub use policy::{Policy, Version};

@@ -21,12 +21,16 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 use tokio::time::timeout;
 
-use crate::record::now;
+use crate::record::{self, now};
+use crate::stop::Stop;
 
 /// How long one request may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest answer, which is a chain of certificates.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
+
+const NO_CONSENT: &str = "a site needs a certificate: set acme.accept_terms = true in [proxy], or give --acme accept_terms=true, to accept \
+    the terms of Let's Encrypt (https://letsencrypt.org/repository/). Or name another acme.directory, or add tls.certificates";
 
 /// A CA, and what the settings say about reaching it.
 pub(crate) struct Authority {
@@ -38,7 +42,7 @@ pub(crate) struct Authority {
 impl Authority {
     /// Reads the files, so it may block. It makes no connection.
     pub fn new(settings: &Acme) -> Result<Self, String> {
-        let directory = settings.accepted_directory().ok_or("acme needs accept_terms = true")?.to_owned();
+        let directory = settings.accepted_directory().ok_or(NO_CONSENT)?.to_owned();
         let external_account = settings.external_account.as_ref().map(read_external_account).transpose()?;
         if let Some(ca) = &settings.ca {
             file::check_regular(ca).map_err(|error| error.to_string())?;
@@ -52,6 +56,12 @@ impl Authority {
         Account::builder_with_http(Box::new(self.client.clone()))
     }
 
+    pub async fn log_in(&self, known: &record::Account) -> Result<Account, Stop> {
+        let credentials = serde_json::from_value(known.credentials.clone());
+        let credentials = credentials.map_err(|_| Stop::NoAccount("the stored account is damaged".into()))?;
+        Ok(self.account().from_credentials(credentials).await?)
+    }
+
     /// How long the last answer has asked to wait. `instant-acme` drops that header of an error.
     pub fn retry_after(&self) -> Duration {
         Duration::from_secs(self.client.retry_after_s.load(Relaxed))
@@ -63,7 +73,12 @@ impl Authority {
 /// # Errors
 /// When one cannot be used. The text says what to do.
 pub fn check_files(settings: &Acme) -> Result<(), String> {
-    Authority::new(settings).map(drop)
+    if settings.ca.is_some() {
+        return Authority::new(settings).map(drop);
+    }
+    // Reading the system's authorities takes milliseconds, and cannot fail.
+    settings.accepted_directory().ok_or(NO_CONSENT)?;
+    settings.external_account.as_ref().map(read_external_account).transpose().map(drop)
 }
 
 fn read_external_account(ExternalAccount { id, key: path }: &ExternalAccount) -> Result<ExternalAccountKey, String> {

@@ -1,9 +1,8 @@
-//! Keeps the certificate of one service current. Three loops run side by side:
+//! Keeps the certificate of one service current. Two loops run side by side:
 //!
 //! | loop    | waits for                | does                                                                    |
 //! |---------|--------------------------|-------------------------------------------------------------------------|
-//! | follow  | a change of the record   | answers its challenges                                                  |
-//! | install | another certificate      | puts it into force, and into the copy on disk                           |
+//! | install | another record           | puts its certificate into force, and into the copy on disk              |
 //! | order   | the time of the next one | takes a turn, and makes an attempt unless another proxy was there first |
 //!
 //! The proxy that orders learns of challenges and certificates as all others do: from the record.
@@ -22,11 +21,15 @@ use quorate_tls::file;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use crate::account::SharedAccount;
 use crate::authority::Authority;
 use crate::folder::{self, blocking};
-use crate::order::{Attempt, Stop};
+use crate::order::{Attempt, NO_DNS_COMMAND};
+use crate::plan::{Goal, Plan};
 use crate::record::{Issued, Record, Setback, now, one_line};
-use crate::{LiveCertificate, RecordStore};
+use crate::records::Known;
+use crate::stop::Stop;
+use crate::{Accounts, LiveCertificate, RecordStore, Turn, advice};
 
 /// How often the wall clock is read, since it may jump.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(60);
@@ -43,11 +46,11 @@ pub struct Keeper {
     pub settings: Acme,
     /// The challenge that its ports suggest.
     pub likely_challenge: Challenge,
-    /// Where its record is.
-    pub place: Arc<dyn RecordStore>,
+    /// What all keepers of the proxy have in common.
+    pub accounts: Arc<Accounts>,
     /// A file for a copy of the certificate, if the record is on other machines.
     pub copy: Option<PathBuf>,
-    /// Gets the certificate and the answers to challenges.
+    /// Gets the certificate.
     pub live: Arc<LiveCertificate>,
     /// Puts the certificate of `live` into force. It may block.
     pub on_certificate: Arc<dyn Fn() + Send + Sync>,
@@ -59,42 +62,21 @@ pub struct Keeper {
     pub is_listening: watch::Receiver<bool>,
 }
 
-/// The newest record, unless none has been read yet or it is damaged.
-type Known = watch::Sender<Option<Record>>;
-
 impl Keeper {
     /// Runs until it is dropped, which loses nothing.
     pub fn run(self) -> BoxFuture<'static, Infallible> {
+        let known = self.accounts.store.records().subscribe(&self.service);
         Box::pin(async move {
-            let known = Known::new(None);
-            let on_change = |read: Result<Option<&[u8]>, String>| self.on_change(read, &known);
+            let limits = self.accounts.settings.limits_at(self.settings.accepted_directory().unwrap_or_default());
+            let goal = Goal { settings: self.settings.clone(), limits, since: now() };
             tokio::select! {
-                never = self.place.follow(&on_change) => never,
-                never = self.install_each(known.subscribe()) => never,
-                never = self.order_when_due(known.subscribe()) => never,
+                never = self.install_each(&goal, known.clone()) => never,
+                never = self.order_when_due(&goal, known) => never,
             }
         })
     }
 
-    fn on_change(&self, read: Result<Option<&[u8]>, String>, known: &Known) {
-        match read.and_then(|bytes| Record::parse(bytes, &self.place.name())) {
-            Ok(record) => {
-                self.live.write().unreadable = None;
-                if known.borrow().as_ref() != Some(&record) {
-                    self.live.on_record(&record, &self.settings);
-                    known.send_replace(Some(record));
-                }
-            }
-            Err(why) => {
-                if self.live.write().unreadable.replace(why.clone()).is_none() {
-                    tracing::warn!("service {} cannot follow its certificate: {why}", self.service);
-                    known.send_replace(None);
-                }
-            }
-        }
-    }
-
-    async fn install_each(&self, mut known: watch::Receiver<Option<Record>>) -> Infallible {
+    async fn install_each(&self, goal: &Goal, mut known: watch::Receiver<Known>) -> Infallible {
         let mut copied = self.read_copy().await;
         let mut installed = None;
         // Proxies of several clusters may share the folder, and the name of a service.
@@ -108,18 +90,30 @@ impl Keeper {
             self.is_loaded.send_replace(true);
         }
         loop {
-            let _ = known.changed().await; // the sender outlives this loop
-            let issued = known.borrow_and_update().as_ref().and_then(|record| record.issued.clone());
-            if let Some(issued) = issued {
-                if installed.as_ref() != Some(&issued) {
-                    self.install(&issued).await;
+            let newest = known.borrow_and_update().clone();
+            match &newest {
+                Known::Unread => {}
+                Known::Unreadable(why) => {
+                    if self.live.write().unreadable.replace(why.clone()).is_none() {
+                        tracing::warn!("service {} cannot follow its certificate: {why}", self.service);
+                    }
                 }
-                if copied.as_ref() != Some(&issued) && self.write_copy(&issued).await {
-                    copied = Some(issued.clone());
+                Known::Read(record) => {
+                    self.live.on_record(record, goal);
+                    if let Some(issued) = &record.issued {
+                        if installed.replace(issued.clone()).as_ref() != Some(issued) {
+                            self.install(issued).await;
+                        }
+                        if copied.as_ref() != Some(issued) && self.write_copy(issued).await {
+                            copied = Some(issued.clone());
+                        }
+                    }
                 }
-                installed = Some(issued);
             }
-            self.is_loaded.send_replace(true);
+            if newest != Known::Unread {
+                self.is_loaded.send_replace(true);
+            }
+            let _ = known.changed().await; // `Records` keeps the sender while there is a receiver
         }
     }
 
@@ -153,18 +147,23 @@ impl Keeper {
             .is_ok()
     }
 
-    async fn order_when_due(&self, mut known: watch::Receiver<Option<Record>>) -> Infallible {
+    async fn order_when_due(&self, goal: &Goal, mut known: watch::Receiver<Known>) -> Infallible {
         let _ = self.is_listening.clone().wait_for(|is_listening| *is_listening).await;
+        let (place, account) = (self.accounts.store.place(&self.service), self.accounts.of(&self.settings));
         let mut backoff = AFTER_HINDRANCE;
         loop {
-            let now = now();
-            let due_at = known.borrow_and_update().as_ref().map(|record| record.due_at(&self.settings, now));
-            let wait = due_at.map_or(CLOCK_INTERVAL, |at| Duration::from_secs(at.saturating_sub(now)));
+            let wait = time_to_turn(&known.borrow_and_update(), goal);
             if !wait.is_zero() {
                 let _ = timeout(wait.min(CLOCK_INTERVAL), known.changed()).await; // either is a reason to look
                 continue;
             }
-            let hindrance = self.take_turn().await.err();
+            let permit = account.turns.acquire().await;
+            if !time_to_turn(&known.borrow(), goal).is_zero() {
+                continue; // another proxy was there first
+            }
+            // On the heap, since most of thousands of keepers only wait.
+            let hindrance = Box::pin(self.take_turn(goal, &*place, &account)).await.err();
+            drop(permit);
             self.live.write().hindrance.clone_from(&hindrance);
             let pause = if let Some(why) = hindrance {
                 let pause = backoff.next_pause();
@@ -179,48 +178,72 @@ impl Keeper {
     }
 
     /// Fails if the outcome is not in the record.
-    async fn take_turn(&self) -> Result<(), String> {
+    async fn take_turn(&self, goal: &Goal, place: &dyn RecordStore, account: &SharedAccount) -> Result<(), String> {
         let settings = self.settings.clone();
         let authority = blocking(move || Authority::new(&settings)).await?;
-        let mut turn = self.place.lock(&self.settings).await?;
-        let mut record = Record::parse(turn.read().await?.as_deref(), &self.place.name())?;
-        if record.due_at(&self.settings, now()) > now() {
-            return Ok(()); // another proxy was there first
-        }
-        let mut attempt = Attempt {
-            service: &self.service,
-            settings: &self.settings,
-            likely_challenge: self.likely_challenge,
-            authority: &authority,
-            turn: &mut *turn,
-            record: &mut record,
-        };
-        let (setback, why) = match attempt.run().await {
-            Ok(()) => {
-                self.on_success(&record);
+        let mut turn = place.lock().await?;
+        let mut record = Record::parse(turn.read().await?.as_deref(), &place.name())?;
+        let plan = record.plan(goal, now());
+        if plan.due_at <= now() {
+            place.check_current(&self.settings).await?;
+            if !self.order((goal, &plan), (&authority, account), &mut *turn, &mut record).await? {
                 return Ok(());
             }
+        } else if record.advice_due_at(now()) > now() {
+            return Ok(()); // another proxy was there first
+        }
+        advice::ask(&self.service, &authority, &mut record).await;
+        turn.write(record.to_bytes()).await
+    }
+
+    /// Whether the service has got a certificate.
+    async fn order(
+        &self,
+        (goal, plan): (&Goal, &Plan),
+        (authority, account): (&Authority, &SharedAccount),
+        turn: &mut dyn Turn,
+        record: &mut Record,
+    ) -> Result<bool, String> {
+        let (service, operator, likely_challenge) = (&*self.service, &self.accounts.settings, self.likely_challenge);
+        if self.settings.demanded_challenge() == Some(Challenge::Dns01) && operator.dns_command.is_none() {
+            return Err(NO_DNS_COMMAND.to_owned());
+        }
+        let presented = Vec::new();
+        let mut attempt =
+            Attempt { service, goal, plan, operator, likely_challenge, authority, account, turn, record, presented };
+        let (setback, why) = match attempt.run().await {
+            Ok(()) => {
+                self.on_success(plan);
+                return Ok(true);
+            }
             Err(Stop::Store(why)) => return Err(why),
+            Err(Stop::Later(wait)) => {
+                tracing::info!("service {service} orders at {}: {}", quorate_tls::date(wait.until), wait.reason);
+                record.wait = Some(wait);
+                return turn.write(record.to_bytes()).await.map(|()| false);
+            }
             Err(Stop::Authority(setback, why)) => (setback, why),
             Err(Stop::BadNonce) => (Setback::Outage, "the CA refuses its own nonces".to_owned()),
             Err(Stop::NoAccount(why)) => {
-                record.account = None;
+                let gone = record.account.take().map(|account| account.credentials);
+                let is_gone = |shared: &mut crate::record::Account| Some(&shared.credentials) == gone.as_ref();
+                // If this fails, the next attempt meets the same refusal, and tries again.
+                let _ = account.update(&mut |shared| drop(shared.account.take_if(is_gone))).await;
                 (Setback::Refusal, format!("the account is gone, so the next attempt opens another: {why}"))
             }
         };
-        let why = one_line(&why);
-        let pause = record.on_setback(&self.settings, (setback, &why), authority.retry_after(), now());
+        let (why, now) = (one_line(&why), now());
+        record.on_setback((&self.settings, plan), (setback, &why), authority.retry_after(), now);
         turn.write(record.to_bytes()).await?;
-        self.on_failure(&why, pause);
-        Ok(())
+        self.on_failure(&why, Duration::from_secs(record.plan(goal, now).due_at.saturating_sub(now)));
+        Ok(false)
     }
 
-    fn on_success(&self, record: &Record) {
+    fn on_success(&self, plan: &Plan) {
         self.live.received.fetch_add(1, Relaxed);
-        let names = Vec::from_iter(self.settings.names()).join(", ");
-        let next = quorate_tls::date(record.due_at(&self.settings, now()));
-        tracing::info!("service {} got a certificate for {names}, and renews it at {next}", self.service);
-        let reason = format!("the CA has issued it for {names}; it is renewed at {next}");
+        let names = Vec::from_iter(plan.wish.domains.iter().map(String::as_str)).join(", ");
+        tracing::info!("service {} got a certificate for {names}", self.service);
+        let reason = format!("the CA has issued it for {names}");
         (self.on_event)(Kind::ServiceCertified, &self.service, "got a certificate", &reason);
     }
 
@@ -230,4 +253,10 @@ impl Keeper {
         tracing::warn!("service {} {what}: {why}", self.service);
         (self.on_event)(Kind::ServiceUncertified, &self.service, &what, why);
     }
+}
+
+fn time_to_turn(known: &Known, goal: &Goal) -> Duration {
+    let Known::Read(record) = known else { return CLOCK_INTERVAL };
+    let now = now();
+    Duration::from_secs(record.plan(goal, now).due_at.min(record.advice_due_at(now)).saturating_sub(now))
 }

@@ -1,13 +1,13 @@
-//! What handshakes, requests and reports read of an automatic certificate. It outlives changes of the settings, so a service keeps its
+//! What handshakes and reports read of an automatic certificate. It outlives changes of the settings, so a service keeps its
 //! certificate until the one for other domains has arrived.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use quorate_service_catalog::{Acme, CertificateReport, Challenge};
-use quorate_tls::{Identity, Proofs, date};
+use quorate_service_catalog::{Acme, CertificateReport};
+use quorate_tls::{Identity, date};
 
+use crate::plan::Goal;
 use crate::record::{Record, now};
 
 /// See the module.
@@ -23,13 +23,12 @@ pub struct LiveCertificate {
 #[derive(Default)]
 pub(crate) struct State {
     pub identity: Option<Identity>,
-    /// The answers to HTTP-01, by token.
-    tokens: BTreeMap<String, String>,
-    proofs: Option<Arc<Proofs>>,
     is_ordering: bool,
     due_at: Option<u64>,
     /// Why the last attempt of any proxy has failed.
     failure: Option<String>,
+    /// Why the next order has to wait.
+    wait: Option<String>,
     /// Why this proxy cannot read the record.
     pub unreadable: Option<String>,
     /// Why this proxy cannot order.
@@ -40,16 +39,6 @@ impl LiveCertificate {
     /// The certificate, once there is one.
     pub fn identity(&self) -> Option<Identity> {
         self.read().identity.clone()
-    }
-
-    /// The answer to a challenge of the kind HTTP-01, while the CA may ask for it.
-    pub fn key_authorization(&self, token: &str) -> Option<String> {
-        self.read().tokens.get(token).cloned()
-    }
-
-    /// The answers to challenges of the kind TLS-ALPN-01, while the CA may ask for them.
-    pub fn proofs(&self) -> Option<Arc<Proofs>> {
-        self.read().proofs.clone()
     }
 
     /// Why the last attempt has failed, or why this proxy cannot use the record.
@@ -70,34 +59,18 @@ impl LiveCertificate {
             expires: certificate.map(quorate_tls::Certificate::expiry),
             is_ordering: state.is_ordering,
             next_order: state.due_at.filter(|at| *at > now).map(date),
-            problem,
+            problem: problem.or_else(|| state.wait.clone()),
         }
     }
 
-    /// Answers the challenges of `record`, and no others.
-    pub(crate) fn on_record(&self, record: &Record, settings: &Acme) {
-        let (mut tokens, mut proofs) = (BTreeMap::new(), None::<Proofs>);
-        if let Some(order) = &record.order {
-            for answer in &order.answers {
-                match order.challenge {
-                    Challenge::Http01 => drop(tokens.insert(answer.token.clone(), answer.key_authorization.clone())),
-                    Challenge::TlsAlpn01 => {
-                        if let Err(error) =
-                            proofs.get_or_insert_default().add(&answer.domain, &answer.key_authorization)
-                        {
-                            tracing::warn!("cannot answer the challenge for {:?}: {error}", answer.domain);
-                        }
-                    }
-                }
-            }
-        }
-        let (now, proofs) = (now(), proofs.map(Arc::new));
-        let due_at = record.due_at(settings, now);
-        let failure = record.failure_with(settings).map(|failure| failure.reason.clone());
+    pub(crate) fn on_record(&self, record: &Record, goal: &Goal) {
+        let now = now();
+        let plan = record.plan(goal, now);
         let mut state = self.write();
-        (state.tokens, state.proofs) = (tokens, proofs);
-        (state.is_ordering, state.due_at) = (record.order.is_some() && due_at <= now, Some(due_at));
-        (state.failure, state.hindrance) = (failure, None);
+        (state.is_ordering, state.due_at) = (record.order.is_some() && plan.due_at <= now, Some(plan.due_at));
+        state.failure = record.failure_with(&goal.settings).map(|failure| failure.reason.clone());
+        state.wait = record.wait_for(&plan.wish, goal).map(|wait| wait.reason.clone());
+        (state.unreadable, state.hindrance) = (None, None);
     }
 
     fn read(&self) -> RwLockReadGuard<'_, State> {

@@ -2,7 +2,7 @@
 //!
 //! | step                                  | what is stored before it  | if the proxy dies after it          |
 //! |---------------------------------------|---------------------------|-------------------------------------|
-//! | open an account, unless there is one  | the certificate's key     | the next one opens another          |
+//! | get the account, and count the order  | the certificate's key     | the next one counts it again        |
 //! | place the order                       | the account               | the next one places another         |
 //! | read the challenges                   | the order's URL           | the next one reads them again       |
 //! | tell the CA to check, and wait        | their answers, everywhere | the next one waits                  |
@@ -11,72 +11,83 @@
 //! So a death costs a second order only between the CA's answer and the next write, and never a second certificate. A proxy that has lost
 //! its turn without noticing can only ask for the same things with the same key.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use instant_acme::{
-    AuthorizationStatus, ChallengeStatus, ChallengeType, Error, Identifier, NewAccount, NewOrder, OrderStatus, Problem,
-};
-use quorate_service_catalog::{Acme, Challenge};
+use instant_acme::{AuthorizationStatus, ChallengeStatus, ChallengeType, Error, Identifier, NewOrder, OrderStatus};
+use quorate_service_catalog::{AcmeSettings, Challenge};
 use quorate_timing::Backoff;
 use quorate_tls::Key;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::Turn;
+use crate::account::SharedAccount;
 use crate::authority::Authority;
-use crate::record::{Account, Answer, Issued, Order, Record, Setback, Wish, now};
+use crate::plan::{Goal, Plan};
+use crate::record::{Advice, Answer, Issued, Order, Record, Setback, Wait, now};
+use crate::stop::{Stop, describe, kind_of, of_new_order, refusal};
+use crate::{Turn, advice, dns};
 
 /// The pauses between two looks at an order.
 const POLLS: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 /// How long one attempt waits for the CA's decision.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long it waits for the checks of the other names, after one has failed.
+const OTHER_CHECKS_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a proxy that lives and does not confirm the challenges may hold up an order.
 const KNOWN_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often an attempt begins again because the CA has refused three nonces in a row, which is when `instant-acme` gives up.
 const RESTARTS_MAX: usize = 5;
 
-/// Why an attempt has ended without a certificate.
-pub(crate) enum Stop {
-    /// The record cannot be written, so the failure cannot be noted there either.
-    Store(String),
-    Authority(Setback, String),
-    BadNonce,
-    /// The CA does not know the account any more.
-    NoAccount(String),
-}
+/// Why a proxy leaves an order to others.
+pub(crate) const NO_DNS_COMMAND: &str =
+    "dns-01, which a wildcard needs, takes a program: give this proxy acme.dns_command";
 
 /// See the module.
 pub(crate) struct Attempt<'a, 't> {
     pub service: &'a str,
-    pub settings: &'a Acme,
+    pub goal: &'a Goal,
+    pub plan: &'a Plan,
+    pub operator: &'a AcmeSettings,
     /// The challenge to try if neither the settings nor the record name one.
     pub likely_challenge: Challenge,
     pub authority: &'a Authority,
+    pub account: &'a SharedAccount,
     pub turn: &'a mut (dyn Turn + 't),
     pub record: &'a mut Record,
+    /// The answers that it has written into DNS.
+    pub presented: Vec<Answer>,
 }
 
 impl Attempt<'_, '_> {
     /// Leaves the certificate in the stored record.
     pub async fn run(&mut self) -> Result<(), Stop> {
-        for _ in 0..RESTARTS_MAX {
-            match self.advance().await {
-                Err(Stop::BadNonce) => {}
-                outcome => return outcome,
+        let mut outcome = self.advance().await;
+        for _ in 1..RESTARTS_MAX {
+            if matches!(outcome, Err(Stop::BadNonce)) {
+                outcome = self.advance().await;
             }
         }
-        Err(Stop::BadNonce)
+        for (answer, program) in self.presented.iter().zip(self.operator.dns_command.iter().cycle()) {
+            if let Err(why) = dns::run(program, "cleanup", answer).await {
+                tracing::warn!("service {} leaves a record in DNS: {why}", self.service);
+            }
+        }
+        outcome
     }
 
     async fn advance(&mut self) -> Result<(), Stop> {
         let mut stored = self.begin().await?;
-        let account = self.account().await?;
+        let known = self.record.account.clone();
+        let account = self.account.log_in(self.authority, &self.goal.settings, self.record).await?;
+        if self.record.account != known {
+            self.save().await?;
+        }
         let (service, domains) = (self.service, Vec::from_iter(stored.wish.domains.iter().cloned()));
         let mut order = if let Some(url) = &stored.url {
             tracing::info!("service {service} continues the order {url:?}");
             account.order(url.clone()).await?
         } else {
-            let identifiers = Vec::from_iter(domains.iter().cloned().map(Identifier::Dns));
-            let order = account.new_order(&NewOrder::new(&identifiers)).await.map_err(of_new_order)?;
+            let order = self.place_order(&account).await?;
             stored.url = Some(order.url().to_owned());
             self.save_order(&stored).await?;
             let (names, challenge) = (domains.join(", "), stored.challenge);
@@ -97,7 +108,7 @@ impl Attempt<'_, '_> {
         }
         self.wait_while(&mut order, OrderStatus::Processing).await?;
         if order.state().status == OrderStatus::Invalid {
-            return Err(self.explain(&account, order.url(), stored.challenge).await?);
+            return Err(explain(&account, order.url(), stored.challenge).await?);
         }
         let chain = order.certificate().await?.unwrap_or_default();
         self.finish(stored, chain).await
@@ -105,57 +116,57 @@ impl Attempt<'_, '_> {
 
     /// The stored order. A write comes first, so a proxy that cannot store anything asks the CA for nothing.
     async fn begin(&mut self) -> Result<Order, Stop> {
-        let (wish, demanded) = (Wish::of(self.settings), self.settings.challenge);
+        let (wish, demanded) = (self.plan.wish.clone(), self.goal.settings.demanded_challenge());
         let is_wanted = |order: &&Order| order.wish == wish && demanded.is_none_or(|only| only == order.challenge);
         if let Some(order) = self.record.order.as_ref().filter(is_wanted) {
             return Ok(order.clone());
         }
         let key = Key::generate().map_err(refusal)?.pem();
-        let challenge = demanded.or(self.record.challenge).unwrap_or(self.likely_challenge);
+        let challenge = demanded.or(self.plan.challenge).unwrap_or(self.likely_challenge);
         let order = Order { wish, key, challenge, url: None, answers: Vec::new() };
         self.save_order(&order).await?;
         Ok(order)
     }
 
-    async fn account(&mut self) -> Result<instant_acme::Account, Stop> {
-        let (directory, contact) = (self.authority.directory.clone(), self.settings.contact.clone());
-        let address = contact.as_ref().map(|contact| format!("mailto:{}", contact.trim_start_matches("mailto:")));
-        let addresses = Vec::from_iter(address.as_deref());
-        let (account, credentials) = match self.record.account.clone().filter(|known| known.directory == directory) {
-            Some(known) => {
-                let credentials = serde_json::from_value(known.credentials.clone());
-                let credentials = credentials.map_err(|_| Stop::NoAccount("the stored account is damaged".into()))?;
-                let account = self.authority.account().from_credentials(credentials).await?;
-                if known.contact == contact {
-                    return Ok(account);
-                }
-                account.update_contacts(&addresses).await?;
-                (account, known.credentials)
-            }
-            None => {
-                let wish =
-                    NewAccount { contact: &addresses, terms_of_service_agreed: true, only_return_existing: false };
-                let external = self.authority.external_account.as_ref();
-                let (account, credentials) =
-                    self.authority.account().create(&wish, directory.clone(), external).await?;
-                (account, serde_json::to_value(credentials).map_err(refusal)?)
-            }
+    async fn place_order(&mut self, account: &instant_acme::Account) -> Result<instant_acme::Order, Stop> {
+        let wish = &self.plan.wish;
+        let earlier = self.record.issued.as_ref().filter(|issued| issued.wish.directory == wish.directory);
+        // A CA counts neither limit for the same names again.
+        let renewed = earlier.filter(|issued| issued.wish.domains == wish.domains);
+        if renewed.is_none() && self.goal.limits != [None, None] {
+            let (limits, mut admitted) = (self.goal.limits, Ok(()));
+            self.account.update(&mut |shared| admitted = shared.pace.admit(&wish.domains, limits, now())).await?;
+            admitted.map_err(|(until, reason)| Stop::Later(Wait { until, reason, limits, wish: wish.clone() }))?;
+        }
+        let identifiers = Vec::from_iter(wish.domains.iter().cloned().map(Identifier::Dns));
+        let request = || {
+            let request = NewOrder::new(&identifiers);
+            if let Some(profile) = &wish.profile { request.profile(profile) } else { request }
         };
-        self.record.account = Some(Account { directory, contact, credentials });
-        self.save().await?;
-        Ok(account)
+        let is_advised = self.record.advice.is_some_and(|advice| advice.renew_at.is_some());
+        if let Some(replaced) = renewed.filter(|_| is_advised).and_then(advice::identifier) {
+            match account.new_order(&request().replaces(replaced)).await.map_err(Stop::from) {
+                // An earlier order may have replaced it, or the account may be another.
+                Err(Stop::Authority(Setback::Refusal | Setback::Outage, _)) => {}
+                placed => return placed,
+            }
+        }
+        account.new_order(&request()).await.map_err(of_new_order)
     }
 
-    /// Makes the answers known to all proxies, and then asks the CA to check them.
+    /// Makes the answers known to all proxies or to DNS, and then asks the CA to check them.
     async fn prove(&mut self, order: &mut instant_acme::Order, stored: &mut Order) -> Result<(), Stop> {
         let answers = answers(order, stored).await?;
         if stored.answers != answers {
             stored.answers = answers;
             self.save_order(stored).await?;
         }
-        match timeout(KNOWN_TIMEOUT, self.turn.until_known()).await {
-            Ok(known) => known.map_err(Stop::Store)?,
-            Err(_) => tracing::warn!("service {} goes on with its order, though a proxy is silent", self.service),
+        if stored.challenge == Challenge::Dns01 {
+            self.present(&stored.answers).await?;
+        } else if let Ok(known) = timeout(KNOWN_TIMEOUT, self.turn.until_known()).await {
+            known.map_err(Stop::Store)?;
+        } else {
+            tracing::warn!("service {} goes on with its order, though a proxy is silent", self.service);
         }
         let mut authorizations = order.authorizations();
         while let Some(authorization) = authorizations.next().await {
@@ -174,6 +185,19 @@ impl Attempt<'_, '_> {
         Ok(())
     }
 
+    async fn present(&mut self, answers: &[Answer]) -> Result<(), Stop> {
+        let program = self.operator.dns_command.as_ref().ok_or_else(|| Stop::Store(NO_DNS_COMMAND.to_owned()))?;
+        let new = Vec::from_iter(answers.iter().filter(|answer| !self.presented.contains(answer)));
+        for answer in &new {
+            self.presented.push((*answer).clone());
+            dns::run(program, "present", answer).await.map_err(refusal)?;
+        }
+        if !new.is_empty() {
+            sleep(self.operator.dns_wait).await;
+        }
+        Ok(())
+    }
+
     async fn wait_while(&mut self, order: &mut instant_acme::Order, status: OrderStatus) -> Result<(), Stop> {
         let (deadline, mut polls) = (Instant::now() + DECISION_TIMEOUT, POLLS);
         while order.state().status == status {
@@ -187,31 +211,22 @@ impl Attempt<'_, '_> {
         Ok(())
     }
 
-    /// Why an order is invalid. It is read again, since the library keeps each authorization as it saw it first.
-    async fn explain(&mut self, account: &instant_acme::Account, url: &str, tried: Challenge) -> Result<Stop, Stop> {
-        let mut order = account.order(url.to_owned()).await?;
-        let mut authorizations = order.authorizations();
-        while let Some(authorization) = authorizations.next().await {
-            let authorization = authorization?;
-            if let Some(problem) = authorization.challenges.iter().find_map(|challenge| challenge.error.as_ref()) {
-                let port = if tried == Challenge::Http01 { "80 of an HTTP service" } else { "443 of this service" };
-                let (domain, problem) = (authorization.identifier(), describe(problem));
-                let why = format!("{tried} has failed for {domain}, whose name must lead to port {port}: {problem}");
-                return Ok(Stop::Authority(Setback::Unproven, why));
-            }
-        }
-        let problem = order.state().error.as_ref().map_or_else(|| "it gives no reason".to_owned(), describe);
-        Ok(refusal(format!("the CA has given the order up: {problem}")))
-    }
-
     async fn finish(&mut self, Order { wish, key, challenge, .. }: Order, chain: String) -> Result<(), Stop> {
-        let issued = Issued { wish, chain, key, received_at: now() };
-        let identity = issued.identity().map_err(|why| refusal(format!("the CA's certificate is useless: {why}")))?;
-        if let Some(domain) = issued.wish.domains.iter().find(|domain| !identity.certificate().is_valid_for(domain)) {
+        let issued = Issued::new(wish, chain, key, now());
+        let issued = issued.map_err(|why| refusal(format!("the CA's certificate is useless: {why}")))?;
+        let identity = issued.identity().map_err(refusal)?;
+        let is_named = |domain: &&String| identity.certificate().is_valid_for(&domain.replace('*', "any"));
+        if let Some(domain) = issued.wish.domains.iter().find(|domain| !is_named(domain)) {
             return Err(refusal(format!("the CA's certificate lacks {domain}")));
         }
-        let account = self.record.account.take();
-        *self.record = Record { account, issued: Some(issued), order: None, failure: None, challenge: Some(challenge) };
+        let record = &mut *self.record;
+        (record.issued, record.order, record.wait) = (Some(issued), None, None);
+        // This turn asks for advice next, so that no other proxy needs one for that.
+        record.advice = Some(Advice { renew_at: None, ask_at: now() + advice::PAUSE_MIN_S });
+        if !self.plan.is_partial {
+            record.failure = None;
+            record.challenge = Some(challenge).filter(|used| *used != Challenge::Dns01);
+        }
         self.save().await
     }
 
@@ -222,6 +237,40 @@ impl Attempt<'_, '_> {
 
     async fn save(&mut self) -> Result<(), Stop> {
         self.turn.write(self.record.to_bytes()).await.map_err(Stop::Store)
+    }
+}
+
+/// Why an order is invalid, and for which names. It is read again, since the library keeps each authorization as it saw it first.
+///
+/// An order fails with its first name. The others are waited for, or else a name that is about to fail would be ordered again at once.
+async fn explain(account: &instant_acme::Account, url: &str, tried: Challenge) -> Result<Stop, Stop> {
+    let (deadline, mut polls) = (Instant::now() + OTHER_CHECKS_TIMEOUT, POLLS);
+    loop {
+        let mut order = account.order(url.to_owned()).await?;
+        let (mut names, mut first, mut is_checking) = (BTreeSet::new(), None, false);
+        let mut authorizations = order.authorizations();
+        while let Some(authorization) = authorizations.next().await {
+            let authorization = authorization?;
+            is_checking |= authorization.status == AuthorizationStatus::Pending;
+            if let Some(problem) = authorization.challenges.iter().find_map(|challenge| challenge.error.as_ref()) {
+                let domain = authorization.identifier().to_string().to_ascii_lowercase();
+                let need = match tried {
+                    Challenge::Http01 => "whose name must lead to port 80 of an HTTP service",
+                    Challenge::TlsAlpn01 => "whose name must lead to port 443 of this service",
+                    Challenge::Dns01 => "whose record acme.dns_command must write within acme.dns_wait",
+                };
+                first.get_or_insert(format!("{tried} has failed for {domain}, {need}: {}", describe(problem)));
+                names.insert(domain);
+            }
+        }
+        let Some(why) = first else {
+            let problem = order.state().error.as_ref().map_or_else(|| "it gives no reason".to_owned(), describe);
+            return Ok(refusal(format!("the CA has given the order up: {problem}")));
+        };
+        if !is_checking || Instant::now() >= deadline {
+            return Ok(Stop::Authority(Setback::Unproven(names), why));
+        }
+        sleep(polls.next_pause()).await;
     }
 }
 
@@ -239,12 +288,14 @@ async fn answers(order: &mut instant_acme::Order, stored: &Order) -> Result<Vec<
         }
         let Some(challenge) = authorization.challenge(type_of(stored.challenge)) else {
             let why = format!("the CA does not offer {} for {domain}", stored.challenge);
-            return Err(Stop::Authority(Setback::Unproven, why));
+            return Err(Stop::Authority(Setback::Unproven(BTreeSet::new()), why));
         };
         if !stored.wish.domains.contains(&domain) || !is_token(&challenge.token) {
             return Err(refusal("the CA's challenge is for another domain, or has an invalid token"));
         }
-        let key_authorization = challenge.key_authorization().as_str().to_owned();
+        let secret = challenge.key_authorization();
+        let key_authorization =
+            if stored.challenge == Challenge::Dns01 { secret.dns_value() } else { secret.as_str().to_owned() };
         answers.push(Answer { domain, token: challenge.token.clone(), key_authorization });
     }
     Ok(answers)
@@ -261,68 +312,6 @@ fn type_of(challenge: Challenge) -> ChallengeType {
     match challenge {
         Challenge::Http01 => ChallengeType::Http01,
         Challenge::TlsAlpn01 => ChallengeType::TlsAlpn01,
-    }
-}
-
-impl From<Error> for Stop {
-    fn from(error: Error) -> Self {
-        let Error::Api(problem) = error else {
-            let why = format!("the CA cannot be used: {error}");
-            return Self::Authority(Setback::Outage, why);
-        };
-        let said = describe(&problem);
-        match (kind_of(&problem), problem.status) {
-            ("badNonce", _) => Self::BadNonce,
-            ("accountDoesNotExist", _) => Self::NoAccount(said),
-            ("rateLimited", _) => Self::Authority(Setback::Limit, format!("the CA limits the rate: {said}")),
-            ("serverInternal", _) | (_, Some(500..)) => {
-                Self::Authority(Setback::Outage, format!("the CA fails: {said}"))
-            }
-            ("externalAccountRequired", _) => refusal(format!("the CA needs acme.external_account: {said}")),
-            _ => refusal(format!("the CA refuses: {said}")),
-        }
-    }
-}
-
-/// A CA calls an account that was deactivated `unauthorized` (RFC 8555, section 7.3.6), but also a name that the account may not order.
-/// Only the text tells them apart. In doubt the account stays, since the key of an external account may open only one.
-fn of_new_order(error: Error) -> Stop {
-    let has_ended = |problem: &Problem| {
-        let detail = problem.detail.as_deref().unwrap_or_default().to_ascii_lowercase();
-        kind_of(problem) == "unauthorized" && ["deactivated", "revoked"].iter().any(|word| detail.contains(word))
-    };
-    match error {
-        Error::Api(problem) if has_ended(&problem) => Stop::NoAccount(describe(&problem)),
-        error => error.into(),
-    }
-}
-
-fn refusal(why: impl ToString) -> Stop {
-    Stop::Authority(Setback::Refusal, why.to_string())
-}
-
-fn kind_of(problem: &Problem) -> &str {
-    problem.r#type.as_deref().unwrap_or_default().trim_start_matches("urn:ietf:params:acme:error:")
-}
-
-fn describe(problem: &Problem) -> String {
-    let details = problem.detail.iter().chain(problem.subproblems.iter().filter_map(|part| part.detail.as_ref()));
-    format!("{} ({})", Vec::from_iter(details.map(String::as_str)).join("; "), kind_of(problem))
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn an_account_is_given_up_only_when_the_ca_says_that_it_has_ended() -> serde_json::Result<()> {
-        for (detail, has_ended) in [("Account has been deactivated", true), ("a.test is not allowed for you", false)] {
-            let problem = json!({ "type": "urn:ietf:params:acme:error:unauthorized", "detail": detail, "status": 403 });
-            let stop = of_new_order(Error::Api(serde_json::from_value(problem)?));
-            assert_eq!(matches!(stop, Stop::NoAccount(_)), has_ended, "{detail}");
-        }
-        Ok(())
+        Challenge::Dns01 => ChallengeType::Dns01,
     }
 }

@@ -6,25 +6,30 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use quorate_service_catalog::Acme;
 
-/// Takes the bytes of a record, which are `None` while there is no record, or the reason why they cannot be read.
-pub type OnChange<'a> = dyn Fn(Result<Option<&[u8]>, String>) + Send + Sync + 'a;
+use crate::Records;
 
 /// Has the records of all services.
 pub trait Store: Send + Sync {
-    /// The place of one service's record.
-    fn place(&self, service: &str) -> Arc<dyn RecordStore>;
+    /// The copy that [`Self::follow`] keeps current.
+    fn records(&self) -> &Records;
+
+    /// Gives each record to [`Self::records`], and again whenever it changes.
+    fn follow(&self) -> BoxFuture<'_, Infallible>;
+
+    /// The place of the record of a service or an account. The name of an account begins with `_`, as that of no service does.
+    fn place(&self, name: &str) -> Arc<dyn RecordStore>;
 }
 
-/// Has the record of one service.
+/// Has one record.
 pub trait RecordStore: Send + Sync {
     /// The file or the key, for messages.
     fn name(&self) -> String;
 
-    /// Calls `on_change` with the record, and again whenever it may have changed. A record counts as known here when the call returns.
-    fn follow<'a>(&'a self, on_change: &'a OnChange<'a>) -> BoxFuture<'a, Infallible>;
+    /// Waits until no other proxy has a turn.
+    fn lock(&self) -> BoxFuture<'_, Result<Box<dyn Turn + '_>, String>>;
 
-    /// Waits until no other proxy orders. It fails if `settings` are not those that the proxies have in common.
-    fn lock<'a>(&'a self, settings: &'a Acme) -> BoxFuture<'a, Result<Box<dyn Turn + 'a>, String>>;
+    /// Fails if the `settings` of the record's service are not those that the proxies have in common.
+    fn check_current<'a>(&'a self, settings: &'a Acme) -> BoxFuture<'a, Result<(), String>>;
 }
 
 /// The right to change a record. Dropping it lets another proxy have a turn.

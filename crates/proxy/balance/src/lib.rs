@@ -8,6 +8,7 @@
 //! |----------------|-------------------------------------------------------------------|
 //! | `balancer`     | one service: its groups, affinity and spillover                   |
 //! | `wish`         | what a request asks for, and the answers                          |
+//! | `place`        | the place of a request on a target                                |
 //! | `queue`        | the surge queue, with a lane for each group and each tied target  |
 //! | `pool`         | one group: the policies, backups and the panic threshold          |
 //! | `stand_in`     | when one group takes the requests of another                      |
@@ -28,6 +29,7 @@ mod balancer;
 mod ejection;
 mod peak_ewma;
 mod peers;
+mod place;
 mod pool;
 mod queue;
 mod rendezvous;
@@ -45,7 +47,8 @@ use quorate_service_catalog::report::TargetState;
 use quorate_service_catalog::{Outliers, Policy, Queue};
 
 pub use admission::{Announcement, Announcer};
-pub use balancer::{Balancer, GroupId, Place, Slot};
+pub use balancer::Balancer;
+pub use place::{GroupId, Place, Slot};
 pub use queue::Waiter;
 pub use retry_budget::RetryBudget;
 pub use settings::{Settings, TargetSettings};

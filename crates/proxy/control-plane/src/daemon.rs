@@ -84,7 +84,7 @@ impl Daemon {
             let answered = until_answered(&mut views, self.cluster.timeout()).await;
             answered.context("cannot take over, so the running proxy goes on")?;
         }
-        proxy.share_certificates(Arc::new(ClusterStore { cluster: self.cluster.clone(), proxy: name(&proxy) })).await;
+        proxy.share_certificates(Arc::new(ClusterStore::new(&self.cluster, name(&proxy), self.settings.clone()))).await;
         let backlog = quorate_proxy::events::backlog();
         let source = Source { daemon: events::Daemon::Proxy, name: name(&proxy) };
         let sender = EventSender::new(&self.cluster, source, backlog.clone());

@@ -17,6 +17,8 @@ use crate::{Figures, Meter};
 pub struct Summary {
     /// Its name.
     pub name: String,
+    /// Its hosts, if it is a site.
+    pub hosts: Vec<String>,
     /// Where clients connect.
     pub listen: Vec<String>,
     /// What they speak.
@@ -57,9 +59,11 @@ impl Summary {
         let mut counts = Counts::default();
         window.groups.values().for_each(|group| counts.merge(group));
         let list = |key: &str| stored.settings[key].as_array().map(Vec::as_slice).unwrap_or_default();
+        let texts = |key: &str| Vec::from_iter(list(key).iter().filter_map(Value::as_str).map(str::to_owned));
         let mut summary = Self {
             name: stored.name.clone(),
-            listen: list("listen").iter().filter_map(Value::as_str).map(str::to_owned).collect(),
+            hosts: stored.settings["hosts"].as_str().map_or_else(|| texts("hosts"), |host| vec![host.to_owned()]),
+            listen: [texts("listen"), texts("listen_plain")].concat(),
             protocol: stored.settings["protocol"].as_str().unwrap_or("http").to_owned(),
             routes: list("routes").len(),
             groups: stored.settings["groups"].as_object().map_or(0, serde_json::Map::len),

@@ -1,15 +1,15 @@
-//! Runs a keeper for each service with `tls.acme`. `quorate-acme` says what a keeper does.
+//! Runs a keeper for each automatic certificate. `quorate-acme` says what a keeper does.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_acme::{Folder, Keeper, Store};
-use quorate_service_catalog::{Catalog, Challenge, Problem, ProxySettings};
+use quorate_acme::{Accounts, Challenges, Folder, Keeper, Store};
+use quorate_service_catalog::{AcmeSettings, Catalog, Challenge, Problem, ProxySettings};
 use quorate_state_folder::StateFolder;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
 use crate::transport::Acceptor;
@@ -22,9 +22,14 @@ const HTTPS_PORT: u16 = 443;
 
 /// The keepers of a proxy.
 pub(crate) struct Keepers {
+    settings: AcmeSettings,
     folder: Option<Folder>,
-    /// If there is one, it has the records, and the folder only has copies.
-    pub(crate) shared: Option<Arc<dyn Store>>,
+    /// With the store of the records.
+    accounts: Option<Arc<Accounts>>,
+    /// Whether that store is a cluster, so that the folder only has copies.
+    is_shared: bool,
+    /// Follows the records while there is a keeper.
+    follower: JoinSet<Infallible>,
     running: BTreeMap<String, Running>,
     is_listening: watch::Sender<bool>,
 }
@@ -39,7 +44,19 @@ struct Running {
 impl Keepers {
     pub(crate) fn new(settings: &ProxySettings) -> Self {
         let folder = StateFolder::of("proxy", settings.state.as_deref()).map(|state| Folder::within(state.path()));
-        Self { folder, shared: None, running: BTreeMap::new(), is_listening: watch::Sender::new(false) }
+        let settings = settings.acme.clone();
+        let accounts = folder.clone().map(|folder| Arc::new(Accounts::new(Arc::new(folder), settings.clone())));
+        let (follower, running, is_listening) = (JoinSet::new(), BTreeMap::new(), watch::Sender::new(false));
+        Self { settings, folder, accounts, is_shared: false, follower, running, is_listening }
+    }
+
+    /// Keeps the records where other proxies have them too.
+    pub(crate) fn use_store(&mut self, store: Arc<dyn Store>) {
+        (self.accounts, self.is_shared) = (Some(Arc::new(Accounts::new(store, self.settings.clone()))), true);
+    }
+
+    pub(crate) fn challenges(&self) -> Arc<Challenges> {
+        self.accounts.as_ref().map(|accounts| accounts.store.records().challenges.clone()).unwrap_or_default()
     }
 
     /// Starts and stops keepers, so that they are those of `table`.
@@ -53,15 +70,20 @@ impl Keepers {
                 self.running.insert(name.clone(), running);
             }
         }
+        let Some(store) = self.accounts.as_ref().map(|accounts| Arc::clone(&accounts.store)) else { return };
+        store.records().forget_unused();
+        if self.running.is_empty() {
+            self.stop();
+        } else if self.follower.is_empty() {
+            self.follower.spawn(async move { store.follow().await });
+        }
     }
 
     fn start(&self, served: &Served) -> Option<Running> {
         let (settings, live) = served.acceptor.as_ref()?.automatic()?;
         let (service, acceptor) = (served.name.clone(), served.acceptor.clone()?);
-        let (place, copy) = match (&self.shared, &self.folder) {
-            (Some(shared), folder) => (shared.place(&service), folder.as_ref().map(|its| its.copy_of(&service))),
-            (None, folder) => (folder.as_ref()?.place(&service), None),
-        };
+        let accounts = self.accounts.clone()?;
+        let copy = self.folder.as_ref().filter(|_| self.is_shared).map(|folder| folder.copy_of(&service));
         let is_on_https_port = served.service.listen.iter().any(|address| address.port == HTTPS_PORT);
         let (loaded, is_loaded) = watch::channel(false);
         let (renewed, name) = (acceptor.clone(), service.clone());
@@ -69,7 +91,7 @@ impl Keepers {
             service,
             settings: settings.clone(),
             likely_challenge: if is_on_https_port { Challenge::TlsAlpn01 } else { Challenge::Http01 },
-            place,
+            accounts,
             copy,
             live: Arc::clone(live),
             on_certificate: Arc::new(move || renewed.rebuild(&name)),
@@ -98,6 +120,7 @@ impl Keepers {
     /// Leaves open orders to another process.
     pub(crate) fn stop(&mut self) {
         self.running.clear();
+        self.follower = JoinSet::new();
     }
 }
 
@@ -107,12 +130,22 @@ impl Drop for Running {
     }
 }
 
-/// The services that a proxy without a cluster has no folder for. It would order at each start, until the CA refuses it for a week.
-pub(crate) fn without_folder(catalog: &Catalog, settings: &ProxySettings) -> Vec<Problem> {
-    let why = "acme needs a folder for its account and certificates: set state = \"DIR\" in [proxy], or give --state";
-    let automatic = catalog.services.iter().filter(|(_, its)| its.tls.as_ref().is_some_and(|tls| tls.acme.is_some()));
-    automatic
-        .filter(|_| StateFolder::of("proxy", settings.state.as_deref()).is_none())
-        .map(|(name, _)| Problem::new(name, "tls", why))
-        .collect()
+/// The certificates that a proxy without a cluster cannot order. Without a folder it would order at each start, until the CA refuses it
+/// for a week.
+pub(crate) fn unorderable(catalog: &Catalog, settings: &ProxySettings) -> Vec<Problem> {
+    let has_folder = StateFolder::of("proxy", settings.state.as_deref()).is_some();
+    let mut problems = Vec::new();
+    for (name, service) in &catalog.services {
+        let Some(acme) = service.tls.as_ref().and_then(|tls| tls.acme.as_ref()) else { continue };
+        let why = if !has_folder {
+            "acme needs a folder for its account and certificates: set state = \"DIR\" in [proxy], or give --state"
+        } else if acme.demanded_challenge() == Some(Challenge::Dns01) && settings.acme.dns_command.is_none() {
+            "one of its names is a wildcard or needs dns-01, which takes a program that writes into DNS: set acme.dns_command in \
+             [proxy], or name the files of a certificate in tls.certificates"
+        } else {
+            continue;
+        };
+        problems.push(Problem::new(name, "tls", why));
+    }
+    problems
 }

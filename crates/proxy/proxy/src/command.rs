@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use quorate_service_catalog::{Catalog, ListenAddress, Policy, Problem, Protocol, ProxySettings, Service, Target};
+use quorate_service_catalog::{
+    AcmeSettings, Catalog, ListenAddress, Policy, Problem, Protocol, ProxySettings, Service, Target,
+};
 use quorate_timing::duration;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -41,6 +43,15 @@ pub struct Options {
     /// Threads that serve clients [default: one for each core].
     #[arg(long, value_name = "COUNT")]
     threads: Option<usize>,
+    /// Where sites without `listen` serve HTTPS [default: :443].
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
+    https: Vec<ListenAddress>,
+    /// Where they redirect to HTTPS; without an address, nowhere [default: :80].
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',', num_args = 0..=1)]
+    http: Option<Vec<ListenAddress>>,
+    /// The CA of sites: a key of [proxy.acme], like accept_terms=true for Let's Encrypt; may be repeated. It replaces that whole table.
+    #[arg(long, value_name = "KEY=VALUE")]
+    acme: Vec<String>,
     /// Where to serve /health, /metrics and /report.
     #[arg(long, value_name = "ADDRESS")]
     admin: Option<ListenAddress>,
@@ -83,11 +94,16 @@ impl Options {
     }
 
     /// The settings that the flags give.
-    pub fn settings(&self) -> ProxySettings {
+    ///
+    /// # Errors
+    /// When a flag is wrong.
+    pub fn settings(&self) -> Result<ProxySettings, Error> {
         self.over(ProxySettings::default())
     }
 
-    fn over(&self, file: ProxySettings) -> ProxySettings {
+    fn over(&self, file: ProxySettings) -> Result<ProxySettings, Error> {
+        let wrong = |key: &str, why: String| Error::configuration(format!("--{}: {why}", key.replace('_', "-")));
+        let acme = if self.acme.is_empty() { Ok(file.acme) } else { AcmeSettings::from_flags(&self.acme) };
         let everywhere = Vec::from_iter(self.is_standalone().then(|| PathBuf::from("/")));
         let allowed = |flag: &Vec<PathBuf>, of_file| {
             [flag.clone(), of_file, everywhere.clone()]
@@ -95,7 +111,10 @@ impl Options {
                 .find(|folders| !folders.is_empty())
                 .unwrap_or_default()
         };
-        ProxySettings {
+        let settings = ProxySettings {
+            https: if self.https.is_empty() { file.https } else { self.https.clone() },
+            http: self.http.clone().unwrap_or(file.http),
+            acme: acme.map_err(|why| wrong("acme", why))?,
             socket_dirs: allowed(&self.socket_dirs, file.socket_dirs),
             check_dirs: allowed(&self.check_dirs, file.check_dirs),
             threads: self.threads.or(file.threads),
@@ -108,7 +127,9 @@ impl Options {
             drain_timeout: self.drain_timeout.unwrap_or(file.drain_timeout),
             takeover: self.takeover.clone().or(file.takeover),
             state: self.state.clone().or(file.state),
-        }
+        };
+        settings.check().map_err(|(key, why)| wrong(key, why))?;
+        Ok(settings)
     }
 
     fn catalog(&self) -> Catalog {
@@ -138,8 +159,7 @@ async fn serve(options: Options) -> Result<(), Error> {
     let hangup = signal(SignalKind::hangup())?;
     let source = options.config.as_deref().map(Source::open).transpose()?;
     let of_file = source.as_ref().map(|source| source.file.settings.clone()).unwrap_or_default();
-    let settings = options.over(of_file.clone());
-    settings.check().map_err(|(key, why)| Error::configuration(format!("--{}: {why}", key.replace('_', "-"))))?;
+    let settings = options.over(of_file.clone())?;
     if options.check {
         if let Some(folder) = settings.access_log.as_deref().and_then(Path::parent)
             && !Path::new(".").join(folder).is_dir()
@@ -172,11 +192,13 @@ async fn serve(options: Options) -> Result<(), Error> {
 }
 
 fn check(catalog: &Catalog, settings: &ProxySettings) -> Result<(), Vec<Problem>> {
+    let mut catalog = catalog.clone();
+    catalog.complete(settings);
     let mut confined = catalog.clone();
     let forbidden = crate::server::sockets::confine(&mut confined, settings);
     let mut problems = if forbidden.is_empty() { confined.problems() } else { catalog.problems() };
     problems.extend(forbidden);
-    problems.extend(crate::certificates::without_folder(catalog, settings));
+    problems.extend(crate::certificates::unorderable(&catalog, settings));
     problems
         .extend(catalog.services.iter().filter_map(|(name, service)| Draft::new(name, service.clone(), None).err()));
     if !problems.is_empty() {

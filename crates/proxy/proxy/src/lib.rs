@@ -6,10 +6,10 @@
 //! The layers of rooms, highest first:
 //!
 //! ```text
-//! command
+//! command explain
 //! reload
 //! (server table transport http  # one unit: a worker of `server` runs the others, and they use that worker's state
-//!  health dns admin access_log certificates fuzz)
+//!  entrance health dns admin access_log certificates fuzz)
 //! backend guard
 //! error events failures responses spans
 //! ```
@@ -20,8 +20,10 @@ pub mod backend;
 mod certificates;
 mod command;
 mod dns;
+mod entrance;
 mod error;
 pub mod events;
+pub mod explain;
 mod failures;
 pub mod fuzz;
 mod guard;

@@ -96,7 +96,12 @@ impl Source {
     }
 
     async fn apply(&self, proxy: &Proxy) -> Result<(), Error> {
-        proxy.apply_whole(self.file.catalog.clone()).await.map_err(|problems| self.explain(&problems))?;
+        let of_sites =
+            proxy.apply_whole(self.file.catalog.clone()).await.map_err(|problems| self.explain(&problems))?;
+        if !of_sites.is_empty() {
+            self.explain(&of_sites).to_string().lines().for_each(|line| tracing::error!("{line}"));
+            tracing::error!("all other sites are in force. Mend the problem, and send SIGHUP");
+        }
         self.warnings(proxy.settings()).iter().for_each(|warning| tracing::warn!("{warning}"));
         Ok(())
     }

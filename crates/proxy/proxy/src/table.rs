@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use quorate_acme::LiveCertificate;
-use quorate_service_catalog::{Problem, Service};
+use quorate_acme::Challenges;
+use quorate_service_catalog::{Layer, Problem, Service};
 
 use crate::Client;
 use crate::backend::Backend;
+use crate::entrance::{Entrance, Stray};
 use crate::guard::{Denial, Denials};
 use crate::http::{Route, Rules};
 use crate::responses::Responses;
@@ -25,25 +26,52 @@ pub struct Table {
     pub services: BTreeMap<String, Arc<Served>>,
     /// Why some services are not as the catalog has them. Each of those has a stand-in, or is missing.
     pub problems: Vec<Problem>,
-    /// Which service listens where.
-    pub(crate) ports: BTreeMap<Port, Arc<Served>>,
-    /// The automatic certificates, whose challenges every port without TLS answers.
-    pub(crate) certificates: Vec<Arc<LiveCertificate>>,
+    /// Which services listen where.
+    pub(crate) ports: BTreeMap<Port, Entrance>,
+    /// Those of the CA, which every port answers.
+    pub(crate) challenges: Arc<Challenges>,
 }
 
 impl Table {
-    pub(crate) fn new(services: BTreeMap<String, Arc<Served>>, problems: Vec<Problem>) -> Self {
-        let ports = services.values().flat_map(|served| Port::of(&served.service).map(|port| (port, served.clone())));
-        let automatic = services.values().filter_map(|served| served.acceptor.as_ref()?.automatic());
-        let certificates = automatic.map(|(_, certificate)| certificate.clone()).collect();
-        Self { ports: ports.collect(), certificates, services, problems }
+    pub(crate) fn new(
+        services: BTreeMap<String, Arc<Served>>,
+        problems: Vec<Problem>,
+        challenges: Arc<Challenges>,
+    ) -> Self {
+        let mut ports = BTreeMap::new();
+        for served in services.values() {
+            for (port, (_, layer)) in Port::of(&served.service).zip(served.service.addresses()) {
+                ports.entry(port).or_insert_with(|| Entrance::new(served, layer)).add(served);
+            }
+        }
+        Self { services, problems, ports, challenges }
     }
 
-    /// The service of an open connection: the one that now has its port, which may have been renamed, or else the one that accepted it.
-    /// None if that service is gone, or requires client certificates and the client was not asked for one.
+    /// The service of an open connection: the site of its handshake, or the service that now has its port, which may have been renamed,
+    /// or else the one that accepted it. None if that service is gone, or requires client certificates and the client has shown none.
     pub fn service_of(&self, client: &Client) -> Option<&Arc<Served>> {
-        let served = client.port.and_then(|port| self.ports.get(&port)).or_else(|| self.services.get(&*client.service));
-        served.filter(|served| client.has_certificate || !served.requires_certificates())
+        self.accepting(client, client.port.and_then(|port| self.ports.get(&port)))
+    }
+
+    /// The service of a request. `host` is read only where a port has sites.
+    pub(crate) fn entry_of<'h>(&self, client: &Client, host: impl FnOnce() -> &'h [u8]) -> Result<&Arc<Served>, Stray> {
+        let entrance = client.port.and_then(|port| self.ports.get(&port));
+        let accepting = self.accepting(client, entrance);
+        match entrance {
+            Some(entrance) if entrance.has_sites() || client.is_of_site => {
+                entrance.of_request(client, accepting, host())
+            }
+            None if client.is_of_site => Err(Stray::Removed),
+            _ => accepting.ok_or(Stray::Removed),
+        }
+    }
+
+    fn accepting<'a>(&'a self, client: &Client, entrance: Option<&'a Entrance>) -> Option<&'a Arc<Served>> {
+        let of_port = entrance.filter(|_| !client.is_of_site).map(|entrance| &entrance.default);
+        let served = of_port.or_else(|| self.services.get(&*client.service))?;
+        // On its port without TLS, such a service still redirects to HTTPS.
+        let is_plain = || entrance.is_some_and(|entrance| entrance.layer == Layer::Plain);
+        (client.has_certificate || !served.requires_certificates() || is_plain()).then_some(served)
     }
 }
 
@@ -90,7 +118,7 @@ impl Served {
     }
 
     pub(crate) fn requires_certificates(&self) -> bool {
-        self.service.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some())
+        self.service.client_ca().is_some()
     }
 }
 

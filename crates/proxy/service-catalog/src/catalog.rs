@@ -1,14 +1,15 @@
-//! All services, and what can be wrong between them: two on one port, or a route that leads nowhere.
+//! All services, and what can be wrong between them: two on one port or host, or a route that leads nowhere.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ListenAddress, Protocol, Service};
+use crate::claims::opens_alike;
+use crate::{Claims, Protocol, Route, Service};
 
-/// The most services of one proxy or cluster.
-pub const SERVICES_MAX: usize = 1_000;
+/// The most services, sites included, of one proxy or cluster.
+pub const SERVICES_MAX: usize = 20_000;
 
 /// All services, by name.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug, Default)]
@@ -24,55 +25,46 @@ impl Catalog {
         self.problems_after(|_| None)
     }
 
-    /// Like [`Self::problems`], where `in_force` gives each service as it is served now. Of two services on one port, the newcomer has
-    /// the problem, because a service with a problem takes no more changes.
+    /// Like [`Self::problems`], where `in_force` gives each service as it is served now. Of two services on one port or host, the newcomer
+    /// has the problem, because a service with a problem takes no more changes.
     pub fn problems_after<'a>(&self, in_force: impl Fn(&str) -> Option<&'a Service>) -> Vec<Problem> {
-        let mut problems = Vec::new();
-        let mut ports = BTreeMap::<(bool, u16), Vec<(ListenAddress, &str)>>::new();
-        let is_udp = |service: &Service| service.protocol == Protocol::Udp;
-        for (name, service) in &self.services {
-            let before = in_force(name).filter(|before| is_udp(before) == is_udp(service));
-            for &kept in before.iter().flat_map(|before| &before.listen).filter(|own| service.listen.contains(own)) {
-                ports.entry((is_udp(service), kept.port)).or_default().push((kept, name));
-            }
+        let (mut problems, mut claims) = (Vec::new(), Claims::default());
+        let mut served =
+            Vec::from_iter(self.services.iter().filter_map(|(name, new)| Some((name, new, in_force(name)?))));
+        // A site that turns on TLS must not take its port from those that stay as they are.
+        served.sort_by_key(|(_, service, before)| !opens_alike(service, before));
+        for (name, service, before) in served {
+            claims.keep(name, service, before);
         }
+        // Checking compiles patterns, which would make each change as slow as a start.
+        let is_checked = |name: &str, service: &Service| in_force(name) == Some(service);
         for (at, (name, service)) in self.services.iter().enumerate() {
-            let own = if at < SERVICES_MAX {
-                service.problems(name)
-            } else {
+            let own = if at >= SERVICES_MAX {
                 vec![Problem::new(name, "", format!("there are more than {SERVICES_MAX} services: remove some"))]
+            } else if is_checked(name, service) {
+                Vec::new()
+            } else {
+                service.problems(name)
             };
             if !own.is_empty() {
                 problems.extend(own);
                 continue;
             }
-            for &address in &service.listen {
-                let users = ports.entry((is_udp(service), address.port)).or_default();
-                if users.contains(&(address, name)) {
-                    continue;
-                }
-                if let Some((taken, other)) = users.iter().find(|(taken, _)| taken.overlaps(address)) {
-                    let why = format!(
-                        "the service {other} already listens on {taken}: choose another port, or add a route to {other}"
-                    );
-                    problems.push(Problem::new(name, "listen", why));
-                }
-                users.push((address, name));
-            }
-            let wrong_route =
-                service.routes.iter().find_map(|route| self.check_destination(service, route.to.as_ref()?).err());
+            problems.extend(claims.add(name, service).err());
+            let mut destinations = service.routes.iter().flat_map(Route::destinations);
+            let wrong_route = destinations.find_map(|to| self.check_destination(service, to).err());
             problems.extend(wrong_route.map(|why| Problem::new(name, "routes", why)));
-            let wrong_judge = service.judges().find_map(|judge| self.check_judge(judge).err());
-            problems.extend(wrong_judge.map(|why| Problem::new(name, "rules", format!("forward_auth: {why}"))));
+            let wrong_rule = service.asked().find_map(|(rule, other)| Some((rule, self.check_asked(other).err()?)));
+            problems.extend(wrong_rule.map(|(rule, why)| Problem::new(name, "rules", format!("{rule}: {why}"))));
         }
         problems
     }
 
-    fn check_judge(&self, name: &str) -> Result<(), String> {
+    fn check_asked(&self, name: &str) -> Result<(), String> {
         match self.services.get(name) {
             Some(service) if service.protocol.is_http() => Ok(()),
             Some(service) => Err(format!("{name} is a {} service: name an HTTP service", service.protocol)),
-            None => Err(format!("there is no service {name}: add it, with the targets that decide")),
+            None => Err(format!("there is no service {name}: add it, with its targets")),
         }
     }
 
@@ -143,6 +135,36 @@ mod tests {
             let problems = both.problems_after(|name| both.services.get(name).filter(|_| name == owner));
             assert_eq!(Vec::from_iter(problems.iter().map(|problem| &*problem.service)), [newcomer]);
         }
+    }
+
+    #[test]
+    fn sites_share_an_address_if_their_hosts_differ_and_their_connections_begin_alike() {
+        let tls = json!({ "certificates": [{ "cert": "a", "key": "b" }] });
+        for (newcomer, said) in [
+            (json!({ "hosts": "*.b.test", "listen": ":80" }), None),
+            (json!({ "listen": ":80" }), None),
+            (json!({ "hosts": "b.test", "listen": ":81" }), None),
+            (json!({ "hosts": "a.test", "listen": ":443", "listen_plain": ":80", "tls": tls }), None),
+            (json!({ "hosts": "B.test", "listen": ":80" }), Some("the site b already has b.test")),
+            (json!({ "hosts": "a.test", "listen": "10.0.0.1:80" }), Some("write the same address")),
+            (json!({ "hosts": "a.test", "listen": ":80", "tls": tls }), Some("without TLS")),
+            (json!({ "listen": ":80", "accept_proxy_protocol": true }), Some("without accept_proxy_protocol")),
+            (json!({ "listen": ":80", "protocol": "tcp" }), Some("for HTTP")),
+        ] {
+            let both = catalog(json!({ "a": newcomer, "b": { "hosts": "b.test", "listen": ":80" } }));
+            let problems = both.problems_after(|name| both.services.get(name).filter(|_| name == "b"));
+            assert_eq!(problems.len(), said.iter().len(), "{newcomer}: {problems:?}");
+            assert!(problems.iter().zip(said).all(|(it, said)| it.service == "a" && it.message.contains(said)));
+        }
+    }
+
+    #[test]
+    fn a_site_that_turns_on_tls_does_not_take_the_port_from_the_others() {
+        let [plain, other] = ["a.test", "b.test"].map(|host| json!({ "hosts": host, "listen": ":80" }));
+        let before = catalog(json!({ "a": plain, "b": other }));
+        let after = catalog(json!({ "a": { "hosts": "a.test", "listen": ":80", "tls": {} }, "b": other }));
+        let problems = after.problems_after(|name| before.services.get(name));
+        assert_eq!(Vec::from_iter(problems.iter().map(|problem| &*problem.service)), ["a"]);
     }
 
     #[test]

@@ -16,7 +16,7 @@ use crate::effect::Scope;
 use crate::{Catalog, Problem, Protocol, ProxySettings, Service};
 
 /// The largest file.
-pub const FILE_BYTES_MAX: usize = 4 << 20;
+pub const FILE_BYTES_MAX: usize = 16 << 20;
 /// How many errors of one file are told. Finding the line of each takes time.
 const ERRORS_MAX: usize = 20;
 
@@ -110,7 +110,7 @@ impl File {
             }
             let admin = self.settings.admin.filter(|_| service.protocol != Protocol::Udp);
             for (key, taken) in [("admin", admin), ("dns", self.settings.dns)] {
-                if let Some(taken) = taken.filter(|taken| service.listen.iter().any(|own| own.overlaps(*taken))) {
+                if let Some(taken) = taken.filter(|taken| service.addresses().any(|(own, _)| own.overlaps(*taken))) {
                     problems.push(Problem::new(name, "listen", format!("proxy.{key} is {taken}: choose another port")));
                 }
             }
@@ -130,7 +130,8 @@ impl File {
                 .chain(service.target_tls.iter_mut().flat_map(|tls| tls.paths()))
                 .chain(of_rules)
         });
-        for path in log.chain(&mut self.settings.takeover).chain(&mut self.settings.state).chain(of_services) {
+        let of_process = self.settings.takeover.iter_mut().chain(&mut self.settings.state);
+        for path in log.chain(of_process).chain(self.settings.acme.paths()).chain(of_services) {
             *path = directory.join(&path);
         }
     }

@@ -9,9 +9,9 @@
 //! change live file experiment
 //! removal report
 //! stored
-//! (catalog service effect route rules sni  # one unit: a service holds the others, and each checks itself against that service
-//!  target affinity election health tls acme)
-//! settings balancing key timeouts
+//! (catalog claims service site effect route rules sni  # one unit: a service holds the others, and each checks itself against that service
+//!  target affinity election health tls acme settings)
+//! balancing key timeouts
 //! address
 //! pattern text
 //! ```
@@ -22,6 +22,7 @@ mod affinity;
 mod balancing;
 mod catalog;
 pub mod change;
+mod claims;
 pub mod effect;
 pub mod election;
 pub mod experiment;
@@ -36,6 +37,7 @@ mod route;
 pub mod rules;
 mod service;
 mod settings;
+mod site;
 mod sni;
 pub mod stored;
 mod target;
@@ -43,11 +45,12 @@ mod text;
 mod timeouts;
 mod tls;
 
-pub use acme::{Acme, CertificateReport, Challenge, ExternalAccount};
+pub use acme::{Acme, AcmeSettings, CertificateReport, Challenge, ExternalAccount};
 pub use address::{ListenAddress, Network, check_target_address, socket_path, split_address};
 pub use affinity::Affinity;
 pub use balancing::{Outliers, Policy, Queue};
 pub use catalog::{Catalog, Problem, SERVICES_MAX, check_name};
+pub use claims::Claims;
 pub use file::{FILE_BYTES_MAX, File, FileError};
 pub use health::{Agent, Health, HealthKind};
 pub use key::Key;
@@ -55,6 +58,7 @@ pub use route::Route;
 pub use rules::Rules;
 pub use service::{Backups, Protocol, ProxyProtocol, Retries, SameSite, Service, TARGETS_MAX, TargetProtocol};
 pub use settings::ProxySettings;
+pub use site::{Hosts, Layer};
 pub use target::{DEFAULT_GROUP, Target, TargetSettings, WEIGHT_MAX};
 pub use timeouts::Timeouts;
-pub use tls::{Certificate, TargetTls, Tls};
+pub use tls::{Certificate, ClientCertificates, TargetTls, Tls};

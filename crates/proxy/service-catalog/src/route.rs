@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::address::is_host_name;
 use crate::rules::{Matched, Rules};
-use crate::text::{is_default, is_token};
-use crate::{check_name, pattern};
+use crate::text::{is_default, is_token, one_or_more};
+use crate::{WEIGHT_MAX, check_name, pattern};
 
 /// The most patterns in the routes of one service. Each has a cache in each thread.
 const PATTERNS_MAX: usize = 100;
-/// The most hosts, and the most methods, of one route.
-const LIST_LENGTH_MAX: usize = 100;
+/// The most services of one `split`.
+const SPLIT_LENGTH_MAX: usize = 16;
 
 /// A route matches if all of its conditions hold. The first route that matches wins.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug, Default, JsonSchema)]
@@ -49,6 +49,9 @@ pub struct Route {
     /// The service whose targets receive the request. Its own routes are not followed. Default: the route's own service.
     #[serde(skip_serializing_if = "is_default")]
     pub to: Option<String>,
+    /// In place of `to`: services with weights, like `{ old = 90, new = 10 }`, of which each request gets one at random.
+    #[serde(skip_serializing_if = "is_default")]
+    pub split: BTreeMap<String, u32>,
     /// What else is done with the request.
     #[serde(skip_serializing_if = "is_default")]
     pub rules: Rules,
@@ -61,6 +64,16 @@ impl Route {
         (host, methods, path, pattern, headers)
             == (&other.host, &other.methods, &other.path, &other.pattern, &other.headers)
             && self.further_conditions() == other.further_conditions()
+    }
+
+    /// The services that it names. Without any, it leads to its own.
+    pub fn destinations(&self) -> impl Iterator<Item = &str> {
+        self.to.iter().chain(self.split.keys()).map(String::as_str)
+    }
+
+    /// The services whose targets it may lead to. `own` is the one that has the route.
+    pub(crate) fn destinations_or<'a>(&'a self, own: &'a str) -> impl Iterator<Item = &'a str> {
+        self.destinations().chain(self.destinations().next().is_none().then_some(own))
     }
 
     /// The conditions on headers by pattern, on cookies, and on the query.
@@ -135,39 +148,25 @@ impl Route {
         let captures = self.regex()?.map_or(0, |regex| regex.captures_len() - 1);
         self.rules.check(Matched { has_rest: self.path.is_some(), captures })?;
         let changes_request = self.rules.rewrite.is_some() || !self.rules.request_headers.is_empty();
-        if self.rules.always_answers() && (self.to.is_some() || changes_request) {
+        if self.rules.always_answers() && (self.destinations().next().is_some() || changes_request) {
             return Err(
                 "a route that redirects or answers asks no target: remove to, rewrite and request_headers".into()
             );
         }
-        self.to.as_deref().map_or(Ok(()), check_name).map_err(|why| format!("`to` names another service. {why}"))
-    }
-}
-
-/// One text or a list. A single text is written without a list, which every release reads.
-mod one_or_more {
-    use serde::de::Error;
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-    use super::LIST_LENGTH_MAX;
-
-    #[derive(Deserialize)]
-    #[serde(untagged, expecting = "write a text in quotes, or a list of them")]
-    enum Written {
-        One(String),
-        Several(Vec<String>),
+        self.check_split()?;
+        self.destinations().try_for_each(check_name).map_err(|why| format!("`to` names another service. {why}"))
     }
 
-    pub(super) fn serialize<S: Serializer>(texts: &[String], output: S) -> Result<S::Ok, S::Error> {
-        if let [text] = texts { text.serialize(output) } else { texts.serialize(output) }
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {
-        match Option::<Written>::deserialize(input)? {
-            None => Ok(Vec::new()),
-            Some(Written::One(text)) => Ok(vec![text]),
-            Some(Written::Several(texts)) if (1..=LIST_LENGTH_MAX).contains(&texts.len()) => Ok(texts),
-            Some(_) => Err(D::Error::custom(format!("write 1 to {LIST_LENGTH_MAX}, or leave the key out for all"))),
+    fn check_split(&self) -> Result<(), String> {
+        let Some(&heaviest) = self.split.values().max() else { return Ok(()) };
+        if self.to.is_some() {
+            return Err("a route has `to` or `split`: remove one of them".to_owned());
         }
+        if self.split.len() > SPLIT_LENGTH_MAX || !(1..=WEIGHT_MAX).contains(&heaviest) {
+            return Err(format!(
+                "`split` takes up to {SPLIT_LENGTH_MAX} services with weights up to {WEIGHT_MAX}, not all 0"
+            ));
+        }
+        Ok(())
     }
 }

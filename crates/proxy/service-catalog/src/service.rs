@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::rules::{Matched, Rules};
-use crate::text::{is_default, is_token, words};
+use crate::text::{is_default, is_token, one_or_more, words};
 use crate::{
     Affinity, Agent, Health, Key, ListenAddress, Network, Outliers, Policy, Problem, Queue, Route, Target, TargetTls,
     Timeouts, Tls, WEIGHT_MAX, check_name, split_address,
@@ -30,10 +30,18 @@ const RETRIES_MAX: u32 = 10;
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug, Default, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Service {
-    /// An address or a list; without one, only a route or DNS leads to the service. Default: none.
+    /// Names like `example.com` or `*.example.com`, which make it [a site](../proxy/sites.md) that shares its ports. Default: none.
+    #[serde(with = "one_or_more", skip_serializing_if = "is_default")]
+    #[schemars(with = "quorate_schema::OneOrMore<String>")]
+    pub hosts: Vec<String>,
+    /// An address or a list; without one, only a route or DNS leads to the service. Default: none; for a site, the proxy's `https`.
     #[serde(deserialize_with = "ListenAddress::one_or_more", skip_serializing_if = "is_default")]
     #[schemars(with = "quorate_schema::OneOrMore<String>")]
     pub listen: Vec<ListenAddress>,
+    /// Further addresses without TLS, for an HTTP service that has TLS. Default: none; for a site without `listen`, the proxy's `http`.
+    #[serde(deserialize_with = "ListenAddress::one_or_more", skip_serializing_if = "is_default")]
+    #[schemars(with = "quorate_schema::OneOrMore<String>")]
+    pub listen_plain: Vec<ListenAddress>,
     /// `http` (HTTP/1.1 and HTTP/2), `http2` (only HTTP/2), `tcp` or `udp`. Default: `"http"`.
     #[serde(skip_serializing_if = "is_default")]
     pub protocol: Protocol,
@@ -126,6 +134,9 @@ pub struct Service {
     /// How long each phase may take.
     #[serde(skip_serializing_if = "is_default")]
     pub timeouts: Timeouts,
+    /// Guards that [`quorate proxy import`](../migrate/haproxy-nginx.md) could not translate. The service does not load while it has any.
+    #[serde(skip_serializing_if = "is_default")]
+    pub undecided: Vec<String>,
 }
 
 impl Service {
@@ -134,8 +145,11 @@ impl Service {
     pub fn problems(&self, name: &str) -> Vec<Problem> {
         let checks = [
             ("", check_name(name)),
+            ("undecided", self.check_undecided()),
+            ("hosts", self.check_hosts()),
             ("listen", self.check_listen()),
-            ("tls", self.tls.as_ref().map_or(Ok(()), |tls| tls.check(&self.listen))),
+            ("listen_plain", self.check_listen_plain()),
+            ("tls", self.tls.as_ref().map_or(Ok(()), |tls| tls.check(self))),
             (
                 "routes",
                 at_most(self.routes.len(), ROUTES_MAX)
@@ -170,14 +184,30 @@ impl Service {
         wrong.chain(self.keys_of_other_protocols().map(|key| Problem::new(name, key, &why))).collect()
     }
 
+    fn check_undecided(&self) -> Result<(), String> {
+        let Some(guard) = self.undecided.first() else { return Ok(()) };
+        Err(format!(
+            "{guard:?} is not translated: write a rule for it or decide to do without, then remove it from this list"
+        ))
+    }
+
     fn check_listen(&self) -> Result<(), String> {
-        at_most(self.listen.len(), LISTEN_ADDRESSES_MAX)?;
-        for (at, address) in self.listen.iter().enumerate() {
-            if let Some(other) = self.listen[..at].iter().find(|other| other.overlaps(*address)) {
+        let all = [&self.listen[..], &self.listen_plain].concat();
+        at_most(all.len(), LISTEN_ADDRESSES_MAX)?;
+        for (at, address) in all.iter().enumerate() {
+            if let Some(other) = all[..at].iter().find(|other| other.overlaps(*address)) {
                 return Err(format!("{other} and {address} overlap: remove one of them"));
             }
         }
         Ok(())
+    }
+
+    fn check_listen_plain(&self) -> Result<(), String> {
+        let has_tls = if self.listen.is_empty() { self.is_site() } else { self.tls.is_some() };
+        refuse(
+            !self.listen_plain.is_empty() && !has_tls,
+            "it needs `listen` with `tls`: move its addresses to `listen`",
+        )
     }
 
     fn check_targets(&self) -> Result<(), String> {
@@ -210,7 +240,7 @@ impl Service {
     /// Whether a target's address leads to this service on every machine.
     fn listens_at(&self, address: &str) -> bool {
         let Ok((_, port)) = split_address(address) else { return false };
-        self.listen.iter().filter(|own| own.port == port).any(|&own| {
+        self.addresses().filter(|(own, _)| own.port == port).any(|(own, _)| {
             address.parse::<ListenAddress>().is_ok_and(|target| {
                 own == target || own.overlaps(target) && target.ip.is_some_and(|ip| ip.is_loopback())
             })
@@ -247,6 +277,8 @@ impl Service {
         let (is_layer_4, is_udp) = (!self.protocol.is_http(), self.protocol == Protocol::Udp);
         let reads_requests = |key: &Option<Key>| key.as_ref().is_some_and(|key| *key != Key::Client);
         let keys = [
+            ("hosts", is_layer_4 && self.is_site()),
+            ("listen_plain", is_layer_4 && !self.listen_plain.is_empty()),
             ("routes", is_udp && !self.routes.is_empty()),
             ("rules", is_layer_4 && self.rules.needs_http()),
             ("hash_by", is_layer_4 && reads_requests(&self.hash_by)),

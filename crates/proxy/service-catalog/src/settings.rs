@@ -7,8 +7,8 @@ use quorate_timing::duration;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::ListenAddress;
 use crate::address::is_host_name;
+use crate::{AcmeSettings, ListenAddress};
 
 const THREADS_MAX: usize = 256;
 /// Leaves room for the labels in front of the domain, within the 255 bytes of a name.
@@ -20,6 +20,16 @@ const DOMAIN_BYTES_MAX: usize = 200;
 pub struct ProxySettings {
     /// Threads that serve clients, up to 256. Default: one for each core.
     pub threads: Option<usize>,
+    /// Where [sites](../proxy/sites.md) without `listen` serve HTTPS. Default: `":443"`.
+    #[serde(deserialize_with = "ListenAddress::one_or_more")]
+    #[schemars(with = "quorate_schema::OneOrMore<String>")]
+    pub https: Vec<ListenAddress>,
+    /// Where they redirect to HTTPS, or `[]` for nowhere. Default: `":80"`.
+    #[serde(deserialize_with = "ListenAddress::one_or_more")]
+    #[schemars(with = "quorate_schema::OneOrMore<String>")]
+    pub http: Vec<ListenAddress>,
+    /// The CA of sites, and how certificates are ordered.
+    pub acme: AcmeSettings,
     /// The address of `/health`, `/metrics` and `/report`. Default: none.
     pub admin: Option<ListenAddress>,
     /// The address of [DNS](../proxy/health-and-dns.md), over UDP and TCP. Default: none.
@@ -51,6 +61,9 @@ impl Default for ProxySettings {
     fn default() -> Self {
         Self {
             threads: None,
+            https: vec![ListenAddress { ip: None, port: 443 }],
+            http: vec![ListenAddress { ip: None, port: 80 }],
+            acme: AcmeSettings::default(),
             admin: None,
             dns: None,
             dns_domain: "quorate".to_owned(),
@@ -98,6 +111,13 @@ impl ProxySettings {
         if self.check_dirs.iter().any(|folder| folder.is_relative()) {
             return Err(("check_dirs", "write absolute paths, like /etc/quorate/checks".to_owned()));
         }
+        if self.https.is_empty() {
+            return Err(("https", "write at least one address, or leave it out for :443".to_owned()));
+        }
+        if self.http.iter().any(|http| self.https.iter().any(|https| https.overlaps(*http))) {
+            return Err(("http", "`https` has this port: choose another".to_owned()));
+        }
+        self.acme.check().map_err(|why| ("acme", why))?;
         if self.clients_max == Some(0) {
             return Err(("clients_max", "write at least 1, or leave it out".to_owned()));
         }

@@ -82,3 +82,32 @@ pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 pub(crate) fn is_token(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte))
 }
+
+/// One text or a list. A single text is written without a list, which every release reads.
+pub(crate) mod one_or_more {
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    /// The most hosts of one site or route, and the most methods of one route.
+    const LIST_LENGTH_MAX: usize = 100;
+
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "write a text in quotes, or a list of them")]
+    enum Written {
+        One(String),
+        Several(Vec<String>),
+    }
+
+    pub(crate) fn serialize<S: Serializer>(texts: &[String], output: S) -> Result<S::Ok, S::Error> {
+        if let [text] = texts { text.serialize(output) } else { texts.serialize(output) }
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {
+        match Option::<Written>::deserialize(input)? {
+            None => Ok(Vec::new()),
+            Some(Written::One(text)) => Ok(vec![text]),
+            Some(Written::Several(texts)) if (1..=LIST_LENGTH_MAX).contains(&texts.len()) => Ok(texts),
+            Some(_) => Err(D::Error::custom(format!("write 1 to {LIST_LENGTH_MAX}, or leave the key out for all"))),
+        }
+    }
+}

@@ -14,7 +14,7 @@ use crate::cli::operate::{
     alarm, chain, debug, events, import, log_level, node, rebalance, recover, settings, snapshot, status, time, wal,
 };
 use crate::cli::prove::{self, latency};
-use crate::cli::proxy::{self, proxies, rollout, service, targets};
+use crate::cli::proxy::{self, rollout, service, targets};
 use crate::cli::run::{dev_node, etcd, serve};
 use crate::cli::store::{browse, elect, key, keys, keyspace, lease, lock, txn, version, watch};
 use crate::cli::users::{self, role};
@@ -87,7 +87,7 @@ pub enum Command {
     /// Balance HTTP, TCP and UDP over servers: those of flags, a file or a cluster.
     Proxy {
         #[command(subcommand)]
-        command: Option<proxies::ProxyCommand>,
+        command: Option<proxy::ProxyCommand>,
         #[command(flatten)]
         args: Box<proxy::ProxyArgs>,
         #[command(flatten)]
@@ -312,7 +312,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         Command::Events(WithArgs { remote, args }) => block_on(events::events(&remote, args)),
         Command::Debug(WithVerb { remote, verb }) => block_on(debug::debug(&remote, verb)),
         Command::Status(remote) => block_on(status::status(&remote)),
-        Command::Proxy { remote, command: Some(proxies::ProxyCommand::List), .. } => block_on(proxies::list(&remote)),
+        Command::Proxy { remote, command: Some(command), .. } => block_on(proxy::command(&remote, command)),
         Command::Proxy { remote, args, command: None, .. } => block_on(proxy::proxy(&remote, *args)),
         Command::Ingress(flags) => block_on(machine(&flags.remote, Role::Ingress, &flags.args)),
         Command::Tracker(flags) => block_on(machine(&flags.remote, Role::Tracker, &flags.args)),

@@ -209,11 +209,11 @@ async fn stored_rows(services: &Services, span: Span) -> Result<Vec<ServiceRow>,
     Ok(offload_message(move || keys.mirror().rows().collect()).await?)
 }
 
-/// Whether a service is after `after`, and has `search` in its name or in an address on which it listens.
+/// Whether a service is after `after`, and has `search` in its name, a host, or an address on which it listens.
 fn is_listed(service: &Summary, query: &Query) -> bool {
     let search = query.get("search").map(|search| text(search)).unwrap_or_default();
     query.get("after").is_none_or(|after| service.name.as_bytes() > &after[..])
-        && (service.name.contains(&search) || service.listen.iter().any(|address| address.contains(&search)))
+        && [&service.name].into_iter().chain(&service.hosts).chain(&service.listen).any(|text| text.contains(&search))
 }
 
 fn or_empty(meter: Option<Arc<Meter>>) -> Arc<Meter> {

@@ -131,7 +131,11 @@ async fn list(services: &Services, head: &Head) -> Served<ServiceList> {
 }
 
 fn has_route_to(row: &ServiceRow, service: &str) -> bool {
-    row.settings["routes"].as_array().into_iter().flatten().any(|route| route["to"] == service)
+    row.settings["routes"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .any(|route| route["to"] == service || route["split"].get(service).is_some())
 }
 
 /// Shows one service.
@@ -147,7 +151,8 @@ pub(super) async fn read_row(services: &Services, name: &str) -> Result<ServiceR
     let (_, keys) = read_keys(services, change::span_of(name)).await?;
     let mut row = keys.mirror().rows_with_warnings(Scope::Part).next().ok_or_else(|| change::no_service(name))?;
     // What a plain service with a port of its own does depends on no other, and all keys may be many.
-    let is_plain = row.settings.get("listen").is_some() && row.settings.get("routes").is_none();
+    let is_plain =
+        ["listen", "hosts"].iter().any(|key| row.settings.get(key).is_some()) && row.settings.get("routes").is_none();
     if !is_plain && let Some(all) = read_all(services).await? {
         let name = name.to_owned();
         let found =

@@ -18,7 +18,7 @@ use std::time::Duration;
 use quorate_service_catalog::{Agent, Health};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, watch};
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 pub(crate) use self::agent::fuzz as fuzz_agent_line;
 use crate::backend::{Announcement, Announcer, LiveTarget, Name, TargetId};
@@ -29,7 +29,7 @@ use crate::{Served, Table};
 const AT_ONCE_MAX: usize = 512;
 /// The most for one service, so that a service whose targets hang does not hold up the checks of the others.
 const AT_ONCE_PER_SERVICE_MAX: usize = 128;
-/// How often certificate files are read.
+/// How often certificate files are read, unless there are so many that this would take more than a twentieth of the time.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between two changes of the targets that lookups cause, so that thousands of names make only a few.
 const MOVE_INTERVAL: Duration = Duration::from_millis(20);
@@ -75,8 +75,9 @@ async fn refresh(tables: watch::Receiver<Arc<Table>>) {
                 served.acceptor.iter().for_each(|acceptor| acceptor.reload(name));
             }
         };
+        let began = Instant::now();
         let _ = spawn_blocking(reload).await; // it fails only when the runtime shuts down
-        sleep(REFRESH_INTERVAL).await;
+        sleep((20 * began.elapsed()).clamp(REFRESH_INTERVAL, 30 * REFRESH_INTERVAL)).await;
     }
 }
 

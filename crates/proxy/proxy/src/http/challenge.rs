@@ -12,11 +12,11 @@ const PATH: &str = "/.well-known/acme-challenge/";
 
 /// Ends the request with the proxy's answer, if it asks for a challenge.
 pub(super) fn answer(table: &Table, session: &Session, request: &request::Parts) -> Result<(), Refusal> {
-    if table.certificates.is_empty() || session.is_tls || request.method != Method::GET {
+    if session.is_tls || request.method != Method::GET {
         return Ok(());
     }
     let Some(token) = request.uri.path().strip_prefix(PATH) else { return Ok(()) };
-    let Some(text) = table.certificates.iter().find_map(|its| its.key_authorization(token)) else { return Ok(()) };
+    let Some(text) = table.challenges.key_authorization(token) else { return Ok(()) };
     let mut answer = Refusal::answer(StatusCode::OK);
     answer.set_body(text.into(), Some(HeaderValue::from_static("application/octet-stream")));
     Err(answer)

@@ -34,8 +34,9 @@ use super::session::{InFlight, Session};
 use super::spelling::Spelling;
 use super::target::{self, Attempt, Exchange, Failure, Reuse};
 use super::trail::{Stage, Trail};
-use super::{access, affinity, challenge, compress, path, route, validate};
+use super::{access, affinity, challenge, compress, mirror, path, route, validate};
 use crate::backend::{self, Announcement, Announcer, GroupId, Outcome, Reservation, Wish};
+use crate::entrance::Stray;
 use crate::failures::Failed;
 use crate::{Served, Table};
 
@@ -50,7 +51,9 @@ pub(super) async fn answer(
 ) -> Response<ResponseBody> {
     let session = &in_flight.0;
     let table = session.worker.table();
-    let entry = table.service_of(&session.client).map(|entry| &**entry);
+    let found =
+        table.entry_of(&session.client, || route::without_port(headers::host_of(request))).map(|entry| &**entry);
+    let entry = found.ok();
     let normal =
         entry.filter(|entry| !entry.routes.is_empty()).and_then(|entry| in_normal_form(request, session, entry));
     let request = normal.as_deref().unwrap_or(request);
@@ -60,12 +63,17 @@ pub(super) async fn answer(
     let mut chain = Chain::of(entry);
     let mut counted = entry;
     let mut refusal = 'refused: {
-        let served = match admit(&table, entry, &mut chain, &mut head, body).await {
+        let served = match admit(&table, found, &mut chain, &mut head, body).await {
             Ok(served) => served,
             Err(refusal) => break 'refused logged(refusal, &trail),
         };
         counted = Some(served);
-        let (mut parts, mut exchange) = match forward(session, served, &mut head, body, &mut record, &mut trail).await {
+        let copy = chain.mirror().and_then(|rule| mirror::begin(rule, &table, &head, body));
+        let forwarded = forward(session, served, &mut head, body, &mut record, &mut trail).await;
+        if let Some(copy) = copy {
+            copy.send(body);
+        }
+        let (mut parts, mut exchange) = match forwarded {
             Ok(response) => response,
             Err(refusal) => break 'refused refusal,
         };
@@ -107,17 +115,27 @@ pub(super) async fn answer(
 /// The service whose targets get the request, once the rules have let it pass. `entry` is the one that the client connected to.
 async fn admit<'a>(
     table: &'a Table,
-    entry: Option<&'a Served>,
+    entry: Result<&'a Served, Stray>,
     chain: &mut Chain<'a>,
     head: &mut Outgoing<'a>,
     body: &RequestBody,
 ) -> Result<&'a Served, Refusal> {
     validate::request(head)?;
     challenge::answer(table, head.session, head.request)?;
-    // The connection may be older than the configuration. Closing it sends the client to whoever listens now.
-    let removed = || Refusal::closing(StatusCode::SERVICE_UNAVAILABLE, "the service has been removed");
-    let entry = entry.filter(|entry| entry.service.protocol.is_http()).ok_or_else(removed)?;
+    let entry = entry.and_then(|entry| if entry.service.protocol.is_http() { Ok(entry) } else { Err(Stray::Removed) });
+    let entry = entry.map_err(|stray| match stray {
+        // Closing the connection sends the client to whoever listens now.
+        Stray::Removed => Refusal::closing(StatusCode::SERVICE_UNAVAILABLE, "the service has been removed"),
+        Stray::UnknownHost => Refusal::new(StatusCode::NOT_FOUND, "no site has this host"),
+        Stray::Misdirected => {
+            Refusal::closing(StatusCode::MISDIRECTED_REQUEST, "this connection was not made for this host")
+        }
+    })?;
     let served = choose_service(table, entry, chain, head)?;
+    if entry.requires_certificates() && !head.session.client.has_certificate {
+        chain.require_https(head)?;
+        return Err(Refusal::new(StatusCode::FORBIDDEN, "the service needs a client certificate, which takes HTTPS"));
+    }
     if !chain.is_empty() {
         chain.require_https(head)?;
         access::pass(chain.gate(), head, body, table, &entry.denials).await?;
@@ -139,7 +157,7 @@ fn choose_service<'a>(
     let Some(route) = route_of(entry, head)? else {
         return Ok(Some(entry).filter(|entry| !entry.service.targets.is_empty()));
     };
-    let Some(to) = route.written.to.as_deref().filter(|to| *to != &*entry.name) else {
+    let Some(to) = route.destination().filter(|to| *to != &*entry.name) else {
         chain.follow(route, None);
         return Ok(Some(entry));
     };
@@ -152,7 +170,11 @@ fn choose_service<'a>(
 }
 
 fn route_of<'a>(entry: &'a Served, head: &Outgoing<'_>) -> Result<Option<&'a route::Route>, Refusal> {
-    let has_rest = |route: &route::Route| route.has_rest(head, |name| !access::is_vouched(entry, name));
+    let has_rest = |route: &route::Route| {
+        route.has_rest(head.request, &|name, is_wanted| {
+            head.has_field(name, is_wanted) && !access::is_vouched(entry, name)
+        })
+    };
     route::find(&entry.routes, head.request.method.as_str(), head.host, head.request.uri.path(), has_rest)
 }
 

@@ -20,7 +20,7 @@ use super::session::Session;
 
 static QUORATE_FENCE: HeaderName = HeaderName::from_static("quorate-fence");
 pub(super) static TRACE_PARENT: HeaderName = HeaderName::from_static("traceparent");
-static FORWARDED: HeaderName = header::FORWARDED;
+pub(super) static FORWARDED: HeaderName = header::FORWARDED;
 pub(super) static X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(super) static X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 pub(super) static X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
@@ -301,6 +301,12 @@ impl<'a> Outgoing<'a> {
         add(&X_REAL_IP, &[self.client_text()]);
         add(&X_REQUEST_ID, &[self.id()]);
     }
+}
+
+/// See [`Outgoing::host`].
+pub(super) fn host_of(request: &Parts) -> &[u8] {
+    let of_uri = request.uri.authority().map(|authority| authority.as_str().as_bytes());
+    of_uri.or_else(|| request.headers.get(header::HOST).map(HeaderValue::as_bytes)).unwrap_or_default()
 }
 
 /// Whether the client waits for `100 Continue` before it sends the body.

@@ -11,6 +11,7 @@
 //! | `client`          | the client's address behind trusted proxies                           |
 //! | `access`          | a request's way past its guards                                       |
 //! | `compress`        | compression of responses                                              |
+//! | `mirror`          | copies of requests for another service                                |
 //! | `headers`         | what the target is told                                               |
 //! | `burst`, `cork`   | when a write is made, and what it takes along                         |
 //! | `trail`           | what the log is told of a request that fails or is slow               |
@@ -39,6 +40,7 @@ mod http2;
 mod idle;
 mod inbox;
 mod kept;
+mod mirror;
 mod path;
 mod pipe;
 mod record;
@@ -64,7 +66,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use self::frames::Opening;
 use self::http1::Next;
-pub(crate) use self::route::Route;
+pub(crate) use self::route::{Route, predict};
 pub(crate) use self::rules::Rules;
 use self::session::Session;
 use self::timer::Timer;
@@ -88,6 +90,8 @@ const LINGER_MAX: Duration = Duration::from_secs(2);
 pub struct Shared {
     pool: Rc<target::Pool>,
     idle: idle::List,
+    /// The copies of requests that are under way.
+    mirrored: std::cell::Cell<usize>,
 }
 
 /// Serves a client until its connection ends.

@@ -32,6 +32,8 @@ struct Upload {
     length: Option<u64>,
     /// All that was read from `source`, or `None` if that was too much.
     kept: Option<Kept>,
+    /// The same for a mirror, which takes it when the exchange with the target may still go on.
+    copy: Option<Box<Kept>>,
     received_bytes: u64,
     bytes_max: u64,
     drops_trailers: bool,
@@ -47,6 +49,8 @@ struct Upload {
 enum Source {
     Http1(Incoming),
     Http2(Inbox),
+    /// A copy, which is kept whole.
+    Copy,
 }
 
 impl RequestBody {
@@ -72,6 +76,7 @@ impl RequestBody {
             source,
             length,
             kept: Some(Kept::new()),
+            copy: None,
             received_bytes: 0,
             bytes_max: u64::MAX,
             drops_trailers: false,
@@ -169,6 +174,27 @@ impl RequestBody {
         self.length().is_some_and(|length| length <= kept::SHORT_BYTES_MAX as u64)
     }
 
+    /// Keeps a second copy of a body of which nothing has been read.
+    pub fn begin_copy(&self, bytes_max: usize) {
+        let Some(upload) = self.0.as_ref().filter(|_| self.received_bytes() == 0) else { return };
+        let mut copy = Kept::new();
+        copy.bytes_max = bytes_max;
+        upload.borrow_mut().copy = Some(Box::new(copy));
+    }
+
+    /// That copy, if it is whole.
+    pub fn take_copy(&self) -> Option<Self> {
+        let Some(upload) = &self.0 else { return Some(Self::none()) };
+        let kept = upload.borrow_mut().copy.take();
+        let mut kept = kept.filter(|_| self.is_complete())?;
+        kept.rewind();
+        let copy = Self::new(Source::Copy, self.length());
+        let mut upload = copy.0.as_ref()?.borrow_mut();
+        (upload.kept, upload.is_complete) = (Some(*kept), true);
+        drop(upload);
+        Some(copy)
+    }
+
     /// Keeps so much of the body from now on.
     pub fn keep_up_to(&self, bytes_max: usize) {
         let Some(upload) = &self.0 else { return };
@@ -207,6 +233,7 @@ impl Upload {
                 (Pin::new(&mut *body).poll_frame(cx).map(|frame| frame.transpose().ok()), body.is_end_stream())
             }
             Source::Http2(body) => (body.poll_frame(cx).map(|frame| frame.transpose().ok()), body.is_at_end()),
+            Source::Copy => (Poll::Ready(Some(None)), true),
         };
         let Poll::Ready(frame) = frame else {
             self.waits_since.get_or_insert_with(Instant::now);
@@ -235,6 +262,7 @@ impl Upload {
         }
         frame.take_if(|frame| self.drops_trailers && frame.is_trailers());
         self.kept.take_if(|kept| frame.as_ref().is_some_and(|frame| !kept.push(frame)));
+        self.copy.take_if(|copy| frame.as_ref().is_some_and(|frame| !copy.push(frame)));
         Poll::Ready(frame.map(Ok))
     }
 }

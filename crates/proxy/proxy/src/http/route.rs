@@ -14,12 +14,12 @@ use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use http::StatusCode;
+use http::{StatusCode, request};
 use percent_encoding::percent_decode_str;
 use quorate_service_catalog as catalog;
 use regex::bytes::Regex;
 
-use super::headers::{self, Outgoing};
+use super::headers;
 use super::path;
 use super::refusal::Refusal;
 use super::rules::Rules;
@@ -33,6 +33,9 @@ pub(crate) struct Route {
     header_patterns: Vec<(String, Regex)>,
     cookie_patterns: Vec<(String, Regex)>,
 }
+
+/// Whether a request has a field of this name, whose value is wanted and can be believed.
+pub(super) type HasField<'a> = dyn Fn(&str, &dyn Fn(&[u8]) -> bool) -> bool + 'a;
 
 /// The readings of a route's `path`, without a final slash.
 struct Prefix {
@@ -81,6 +84,36 @@ pub(super) fn find<'a>(
     Ok(None)
 }
 
+/// The number of the route that a request would get, and the path with which it would go on. For `explain`, which has no client.
+///
+/// # Errors
+/// The status and the reason of a refusal.
+pub(crate) fn predict(
+    written: &[catalog::Route],
+    request: &request::Parts,
+) -> Result<(Option<usize>, String), (u16, String)> {
+    let conditions = |route: &catalog::Route| {
+        Route::new(&catalog::Route { rules: catalog::Rules::default(), ..route.clone() }, None)
+    };
+    let routes = written.iter().map(conditions).collect::<Result<Vec<_>, _>>().map_err(|why| (503, why))?;
+    let host = headers::host_of(request);
+    let has_field = |name: &str, is_wanted: &dyn Fn(&[u8]) -> bool| {
+        let mut values = request.headers.get_all(name).iter();
+        if name.eq_ignore_ascii_case("host") {
+            is_wanted(host)
+        } else {
+            values.any(|value| is_wanted(value.as_bytes()))
+        }
+    };
+    let attempt = |path: String| -> Result<_, Refusal> {
+        let found = find(&routes, request.method.as_str(), host, &path, |route| route.has_rest(request, &has_field))?;
+        Ok((found.and_then(|found| routes.iter().position(|route| std::ptr::eq(route, found))), path))
+    };
+    let asked = request.uri.path();
+    let found = attempt(asked.to_owned()).or_else(|refusal| attempt(path::normal(asked).ok_or(refusal)?));
+    found.map_err(|refusal| (refusal.status.as_u16(), refusal.why.clone()))
+}
+
 /// The host of an authority, without a final dot.
 pub(super) fn without_port(authority: &[u8]) -> &[u8] {
     let end = match authority {
@@ -110,13 +143,11 @@ impl Route {
     }
 
     /// Whether a request has the headers, the cookies and the query that it asks for. Of several values for one name, any will do.
-    pub(super) fn has_rest(&self, head: &Outgoing<'_>, is_believed: impl Fn(&str) -> bool) -> bool {
-        let has_field =
-            |name: &str, is_wanted: &dyn Fn(&[u8]) -> bool| head.has_field(name, is_wanted) && is_believed(name);
+    pub(super) fn has_rest(&self, request: &request::Parts, has_field: &HasField<'_>) -> bool {
         let has_cookie =
-            |name, pattern: &Regex| headers::cookies(&head.request.headers, name).any(|value| pattern.is_match(value));
+            |name, pattern: &Regex| headers::cookies(&request.headers, name).any(|value| pattern.is_match(value));
         let has_parameter = |name: &str, value: &str| {
-            let pairs = head.request.uri.query().unwrap_or_default().split('&');
+            let pairs = request.uri.query().unwrap_or_default().split('&');
             let mut pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
             pairs.any(|given| means(given.0, name) && means(given.1, value))
         };
@@ -124,6 +155,20 @@ impl Route {
             && self.header_patterns.iter().all(|(name, pattern)| has_field(name, &|given| pattern.is_match(given)))
             && self.cookie_patterns.iter().all(|(name, pattern)| has_cookie(name.as_str(), pattern))
             && self.written.query.iter().all(|(name, value)| has_parameter(name, value))
+    }
+
+    /// The service that a request goes to, unless that is the route's own.
+    pub(super) fn destination(&self) -> Option<&str> {
+        let catalog::Route { to, split, .. } = &self.written;
+        if split.is_empty() {
+            return to.as_deref();
+        }
+        let mut lot = rand::random_range(0..split.values().map(|weight| i64::from(*weight)).sum::<i64>().max(1));
+        let is_drawn = |(_, weight): &(&String, &u32)| {
+            lot -= i64::from(**weight);
+            lot < 0
+        };
+        split.iter().find(is_drawn).map(|(name, _)| name.as_str())
     }
 
     pub(crate) fn rules(&self) -> Option<&Rules> {

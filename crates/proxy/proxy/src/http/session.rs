@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorate_service_catalog::Timeouts;
+use quorate_tls::Certificate;
 
 use super::headers::Outgoing;
 use super::target::Slot;
@@ -21,8 +22,8 @@ pub(super) struct Session {
     /// The IP address of the connection's other end as text. A request's client is [`Outgoing::client`].
     pub address: Box<str>,
     pub is_tls: bool,
-    /// The common name in the client's certificate.
-    pub common_name: Option<Box<str>>,
+    /// The client's, which is trusted.
+    pub certificate: Option<Box<Certificate>>,
     /// Whether its latest request waits for a place at a target.
     pub is_queued: Cell<bool>,
     owns_connections: Cell<bool>,
@@ -36,16 +37,18 @@ pub(super) struct InFlight(pub Rc<Session>);
 
 impl Session {
     pub fn new(client: Client, worker: Rc<Worker>, stream: &crate::transport::Stream) -> Rc<Self> {
-        let address = client.peer.ip().to_canonical().to_string().into();
-        let is_tls = stream.is_tls();
         let certificate = client.has_certificate.then(|| stream.peer_certificate()).flatten();
-        let common_name = certificate.and_then(|certificate| certificate.common_name).map(Box::from);
+        Self::of(client, worker, stream.is_tls(), certificate.map(Box::new))
+    }
+
+    pub fn of(client: Client, worker: Rc<Worker>, is_tls: bool, certificate: Option<Box<Certificate>>) -> Rc<Self> {
+        let address = client.peer.ip().to_canonical().to_string().into();
         Rc::new(Self {
             client,
             worker,
             address,
             is_tls,
-            common_name,
+            certificate,
             named_client: Cell::new(None),
             is_queued: Cell::new(false),
             owns_connections: Cell::new(false),

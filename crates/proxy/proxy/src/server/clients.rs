@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
+use quorate_service_catalog::Layer;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::port::Port;
+use crate::entrance::Handshake;
 
 /// Bounds memory on machines that allow millions of open files.
 const DEFAULT_CLIENTS_MAX: u64 = 100_000;
@@ -21,9 +23,20 @@ pub struct Client {
     /// The address that the client connected to.
     pub local: SocketAddr,
     pub(crate) port: Option<Port>,
-    /// Whether its handshake requires a client certificate.
+    pub(crate) layer: Layer,
+    /// Whether the name in its handshake has chosen a site.
+    pub(crate) is_of_site: bool,
+    pub(crate) handshake: Option<Box<Handshake>>,
+    /// Whether it has shown a trusted certificate.
     pub(crate) has_certificate: bool,
-    pub(super) _place: ClientSlot,
+    _place: ClientSlot,
+}
+
+impl Client {
+    pub(super) fn new(service: Arc<str>, [peer, local]: [SocketAddr; 2], place: ClientSlot) -> Self {
+        let (port, layer, handshake) = (None, Layer::Plain, None);
+        Self { service, peer, local, port, layer, is_of_site: false, handshake, has_certificate: false, _place: place }
+    }
 }
 
 /// One of the `clients_max` places.

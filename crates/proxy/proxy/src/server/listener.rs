@@ -15,6 +15,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use quorate_service_catalog::Layer;
 use socket2::Socket;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::oneshot;
@@ -124,24 +125,20 @@ impl Accepting {
 
     fn serve(&mut self, socket: TcpStream, peer: SocketAddr, place: ClientSlot) {
         let (table, worker) = (self.worker.table(), self.worker.clone());
-        let served = table.ports.get(&self.port).or_else(|| table.services.get(&*self.service));
+        let entrance = table.ports.get(&self.port);
+        let served = entrance.map(|entrance| &entrance.default).or_else(|| table.services.get(&*self.service));
         let (Some(served), Ok(local)) = (served.cloned(), socket.local_addr()) else { return };
         worker.counters.accepted.fetch_add(1, Relaxed);
         self.service = served.name.clone();
-        let [peer, local] = [peer, local].map(|address| SocketAddr::new(address.ip().to_canonical(), address.port()));
-        let mut client = Client {
-            service: served.name.clone(),
-            peer,
-            local,
-            port: Some(self.port),
-            has_certificate: served.requires_certificates(),
-            _place: place,
-        };
+        let ends = [peer, local].map(|address| SocketAddr::new(address.ip().to_canonical(), address.port()));
+        let mut client = Client::new(served.name.clone(), ends, place);
+        let of_service = if served.acceptor.is_some() { Layer::Tls } else { Layer::Plain };
+        (client.port, client.layer) = (Some(self.port), entrance.map_or(of_service, |entrance| entrance.layer));
         // The handshake and the connection are two tasks, so that an idle connection does not keep the memory of its handshake.
         spawn_local(async move {
-            let stream = match transport::accept(socket, &mut client, &served).await {
+            let stream = match transport::accept(socket, &mut client, &served, &worker).await {
                 Ok(stream) => stream,
-                Err(error) => return transport::log_refusal(&worker, &client, &served, &error),
+                Err(error) => return transport::log_refusal(&worker, &client, &error),
             };
             if served.service.protocol.is_http() {
                 spawn_local(crate::http::serve(stream, client, worker));

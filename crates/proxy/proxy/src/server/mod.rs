@@ -18,6 +18,7 @@ mod stand_in;
 mod takeover;
 mod worker;
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -178,7 +179,7 @@ impl Proxy {
 
     /// Makes the proxy keep automatic certificates where other proxies have them too. Call it before the first catalog.
     pub async fn share_certificates(&self, store: Arc<dyn Store>) {
-        self.0.state.lock().await.keepers.shared = Some(store);
+        self.0.state.lock().await.keepers.use_store(store);
     }
 
     /// Puts a catalog into force. A service with a problem stays as it was, and the others change.
@@ -186,6 +187,7 @@ impl Proxy {
     /// A successor does not know how a service was. So if a service with a problem has a port of the predecessor, nothing changes, the
     /// predecessor goes on, and [`Self::is_serving`] stays false.
     pub fn apply(&self, mut catalog: Catalog) -> LocalBoxFuture<'_, Vec<Problem>> {
+        catalog.complete(&self.0.settings);
         let forbidden = sockets::confine(&mut catalog, &self.0.settings);
         Box::pin(async {
             let mut state = self.0.state.lock().await;
@@ -197,7 +199,7 @@ impl Proxy {
                 .services
                 .iter()
                 .filter(|(_, service)| !self.is_serving() && Port::of(service).any(is_inherited));
-            let inheriting: Vec<String> = inheriting.map(|(name, _)| name.clone()).collect();
+            let inheriting: BTreeSet<String> = inheriting.map(|(name, _)| name.clone()).collect();
             let mut change = Change::prepare(catalog, &self.table(), &state.sockets, &state.reserved);
             change.problems.extend(forbidden);
             let problems = change.problems.clone();
@@ -208,29 +210,36 @@ impl Proxy {
         })
     }
 
-    /// Puts a catalog into force, unless any of its services has a problem.
+    /// Puts a catalog into force, unless any of its services has a problem. A site whose files cannot be used does not hold up the
+    /// others: it stays as it was, and its problem is returned. A successor takes over only if it can serve all.
     ///
     /// # Errors
     /// The problems. Nothing has changed.
-    pub async fn apply_whole(&self, mut catalog: Catalog) -> Result<(), Vec<Problem>> {
+    pub async fn apply_whole(&self, mut catalog: Catalog) -> Result<Vec<Problem>, Vec<Problem>> {
         let mut state = self.0.state.lock().await;
         if self.is_draining() {
-            return Ok(());
+            return Ok(Vec::new());
         }
-        let homeless = certificates::without_folder(&catalog, &self.0.settings);
+        catalog.complete(&self.0.settings);
+        let unorderable = certificates::unorderable(&catalog, &self.0.settings);
         let forbidden = sockets::confine(&mut catalog, &self.0.settings);
+        let sites = catalog.services.iter().filter(|(_, service)| service.is_site());
+        let sites = BTreeSet::from_iter(sites.map(|(name, _)| name.clone()));
         let mut change = Change::prepare(catalog, &self.table(), &state.sockets, &state.reserved);
+        let is_of_one_site = |problem: &Problem| sites.contains(&problem.service) && problem.key != "listen";
+        let may_go_on = unorderable.is_empty() && state.predecessor.is_none() && change.has_service();
         change.problems.extend(forbidden);
-        change.problems.extend(homeless);
-        if !change.problems.is_empty() {
-            return Err(change.problems);
+        change.problems.extend(unorderable);
+        let problems = change.problems.clone();
+        if !problems.iter().all(|problem| may_go_on && is_of_one_site(problem)) {
+            return Err(problems);
         }
         self.commit(&mut state, change).await;
-        Ok(())
+        Ok(problems)
     }
 
     async fn commit(&self, state: &mut State, change: Change) {
-        let (table, mut sockets) = change.commit(&self.table(), &state.sockets);
+        let (table, mut sockets) = change.commit(&self.table(), state.keepers.challenges());
         let table = Arc::new(table);
         self.0.tables.send_replace(table.clone());
         state.keepers.follow(&table);
@@ -255,7 +264,7 @@ impl Proxy {
         for (port, sockets) in &mut sockets {
             port.widen(sockets, state.workers.count());
             if self.is_starting() || !state.sockets.contains_key(port) {
-                tracing::info!("{} listens on {port}", table.ports[port].name);
+                tracing::info!("{} listens on {port}", table.ports[port].owner());
             }
         }
         state.sockets = sockets;

@@ -40,7 +40,11 @@ enum Sharing {
 
 impl Port {
     pub(crate) fn of(service: &Service) -> impl Iterator<Item = Self> {
-        service.listen.iter().copied().map(if service.protocol == Protocol::Udp { Self::Udp } else { Self::Tcp })
+        service.addresses().map(|(address, _)| address).map(if service.protocol == Protocol::Udp {
+            Self::Udp
+        } else {
+            Self::Tcp
+        })
     }
 
     pub(super) fn overlaps(self, other: Self) -> bool {

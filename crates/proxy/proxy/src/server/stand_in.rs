@@ -14,7 +14,7 @@
 use std::collections::HashSet;
 
 use quorate_service_catalog::rules::Guard;
-use quorate_service_catalog::{Catalog, Network, Route, Rules, Service};
+use quorate_service_catalog::{Catalog, ClientCertificates, Network, Route, Rules, Service};
 
 use crate::guard;
 
@@ -39,14 +39,18 @@ fn lock(rules: &mut Rules, earlier: Option<&Rules>) {
 
 /// `stand_in`, where a request has to pass the guards of `refused` too.
 pub(super) fn guarded(stand_in: &Service, refused: &Service, catalog: &Catalog) -> Service {
-    let leads_to_guard = |route: &Route| {
-        route.to.as_ref().and_then(|to| catalog.services.get(to)).is_some_and(|to| keeps_out(&to.rules))
-    };
+    let leads_to_guard =
+        |route: &Route| route.destinations().filter_map(|to| catalog.services.get(to)).any(|to| keeps_out(&to.rules));
+    if !refused.undecided.is_empty() {
+        return closed(stand_in);
+    }
     let mut service = stand_in.clone();
     tighten(&mut service.rules, &refused.rules);
-    if let Some(client_ca) = refused.tls.as_ref().and_then(|tls| tls.client_ca.as_ref()) {
+    if let Some(client_ca) = refused.client_ca() {
         match &mut service.tls {
-            Some(tls) => tls.client_ca = Some(client_ca.clone()),
+            Some(tls) => {
+                (tls.client_ca, tls.client_certificates) = (Some(client_ca.into()), ClientCertificates::Required)
+            }
             None => return closed(stand_in),
         }
     }
@@ -59,12 +63,14 @@ pub(super) fn guarded(stand_in: &Service, refused: &Service, catalog: &Catalog) 
         match rest.first_mut() {
             Some(old) if old.picks_like(route) => {
                 tighten(&mut old.rules, &route.rules);
-                if old.to != route.to && leads_to_guard(route) {
+                if old.destinations().ne(route.destinations()) && leads_to_guard(route) {
                     add(&mut old.rules.deny, &Network::EVERYBODY);
                 }
             }
             _ if may_skip || keeps_out(&route.rules) || leads_to_guard(route) => {
-                service.routes.insert(reached, Route { to: None, rules: for_nobody(), ..route.clone() });
+                service
+                    .routes
+                    .insert(reached, Route { to: None, split: [].into(), rules: for_nobody(), ..route.clone() });
             }
             _ => {}
         }

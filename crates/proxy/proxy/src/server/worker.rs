@@ -55,9 +55,9 @@ impl Worker {
         }
     }
 
-    /// Counts a UDP flow as a client, unless `clients_max` is reached.
+    /// Counts a UDP flow or a mirrored request as a client, unless `clients_max` is reached.
     pub fn admit(&self, service: Arc<str>, peer: SocketAddr, local: SocketAddr) -> Option<Client> {
-        Some(Client { service, peer, local, port: None, has_certificate: false, _place: self.counters.take_place()? })
+        Some(Client::new(service, [peer, local], self.counters.take_place()?))
     }
 
     async fn obey(self: Rc<Self>, mut orders: mpsc::Receiver<(Order, oneshot::Sender<()>)>) {
@@ -68,15 +68,15 @@ impl Worker {
                 Order::Listen(sockets) => {
                     let is_kept = |key: &(Port, usize), listener: &Listener| {
                         sockets.contains_key(key)
-                            && table.ports.get(&key.0).is_some_and(|served| listener.can_serve(served))
+                            && table.ports.get(&key.0).is_some_and(|entrance| listener.can_serve(&entrance.default))
                     };
                     let closing: Vec<_> = listeners.extract_if(.., |key, listener| !is_kept(key, listener)).collect();
                     for (_, listener) in closing {
                         listener.close().await;
                     }
                     for (key @ (port, _), socket) in sockets {
-                        if let Some(served) = table.ports.get(&port) {
-                            let start = || Listener::start(port, socket, served.name.clone(), self.clone());
+                        if let Some(entrance) = table.ports.get(&port) {
+                            let start = || Listener::start(port, socket, entrance.default.name.clone(), self.clone());
                             listeners.entry(key).or_insert_with(start);
                         }
                     }

@@ -6,9 +6,9 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use quorate_service_catalog::{Protocol, ProxyProtocol, Service, TargetProtocol, TargetTls};
 use quorate_tls::{Connector, H2, HTTP1, Servers, Trust};
@@ -225,9 +225,20 @@ fn credentials(tls: &TargetTls) -> Result<Credentials<Connectors>, String> {
         rustls::pki_types::ServerName::try_from(name.as_str())
             .map_err(|_| format!("target_tls.server_name cannot be `{name}`: use a host name without a port"))?;
     }
+    let is_unverified = tls.unverified;
     let pair = tls.cert.iter().zip(&tls.key).map(|(cert, key)| (cert.as_ref(), key.as_ref()));
-    Credentials::new(pair, tls.ca.as_ref().map(AsRef::as_ref), |identities, trust| {
-        let servers = Servers::NamedOrListed(trust.unwrap_or_else(Trust::system));
+    Credentials::new(pair, tls.ca.as_ref().map(AsRef::as_ref), move |identities, trust| {
+        let servers =
+            if is_unverified { Servers::Any } else { Servers::NamedOrListed(trust.unwrap_or_else(system_trust)) };
         Ok(Connectors::of(Connector::new(servers, identities.first())))
     })
+}
+
+/// The system's authorities. Reading them takes milliseconds, so the services of one change share them.
+fn system_trust() -> Trust {
+    const KEPT_FOR: Duration = Duration::from_secs(1);
+    static LAST: Mutex<Option<(Instant, Trust)>> = Mutex::new(None);
+    let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
+    last.take_if(|(read_at, _)| read_at.elapsed() > KEPT_FOR);
+    last.get_or_insert_with(|| (Instant::now(), Trust::system())).1.clone()
 }

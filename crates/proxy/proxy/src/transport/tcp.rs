@@ -28,7 +28,7 @@ pub async fn serve(mut stream: Stream, client: Client, worker: Rc<Worker>) {
     if !entry.service.routes.is_empty() {
         match Box::pin(Hello::read(&mut stream, entry.service.timeouts.request_head)).await {
             Ok(read) => hello = read,
-            Err(error) => return log_refusal(&worker, &client, &entry, &error),
+            Err(error) => return log_refusal(&worker, &client, &error),
         }
     }
     let admitted = admit(&entry, &hello, &client, &worker);

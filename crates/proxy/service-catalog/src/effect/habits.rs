@@ -36,7 +36,7 @@ fn of_guarded_prefix(service: &Service, route: &Route) -> Option<String> {
     let path = route.path.as_deref()?.trim_end_matches('/');
     let has_pattern =
         || service.routes.iter().any(|other| other.pattern.as_ref().is_some_and(|it| it.contains(&path[1..])));
-    let is_open = route.to.is_none() && restricts(&route.rules) && !restricts(&service.rules);
+    let is_open = route.destinations().next().is_none() && restricts(&route.rules) && !restricts(&service.rules);
     (is_open && OF_PROGRAMS.contains(&path) && !has_pattern()).then(|| {
         let upper = path.to_uppercase();
         format!(r"this guard lets {upper} and {path}.php pass: if the target serves those, write pattern = '(?i)^{path}(/|\.|$)' in place of `path`")

@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 
 pub use self::routes::Bypass;
 pub(crate) use self::routes::check_shadows;
-use crate::{Catalog, Problem, ProxySettings, Service};
+use crate::{Catalog, Problem, ProxySettings, Route, Service};
 
 /// What is known of the surroundings of a catalog.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -66,22 +66,22 @@ impl Catalog {
     /// The settings that have no effect.
     pub fn findings(&self, scope: Scope) -> Findings {
         let mut routed = BTreeSet::new();
-        for (name, service) in self.services.iter().filter(|(_, service)| !service.listen.is_empty()) {
-            routed.extend(service.routes.iter().filter_map(|route| route.to.as_deref()).filter(|to| to != name));
+        for (name, service) in self.services.iter().filter(|(_, service)| service.has_port()) {
+            routed.extend(service.routes.iter().flat_map(Route::destinations).filter(|to| to != name));
         }
-        let asked: BTreeSet<_> = self.services.values().flat_map(Service::judges).collect();
+        let asked: BTreeSet<_> = self.services.values().flat_map(Service::asked).map(|(_, name)| name).collect();
         let mut findings = Findings::default();
         for (name, service) in &self.services {
             let mut notes = Notes { service: name, findings: &mut findings, count: 0 };
             let is_named = routed.contains(&**name) || asked.contains(&**name);
             if !is_named
-                && service.listen.is_empty()
+                && !service.has_port()
                 && scope != Scope::Part
                 && settings::of_unreached(service, scope, &mut notes)
             {
                 continue;
             }
-            if asked.contains(&**name) && !routed.contains(&**name) && service.listen.is_empty() {
+            if asked.contains(&**name) && !routed.contains(&**name) && !service.has_port() {
                 settings::of_judge(service, scope, &mut notes);
             }
             settings::of_service(service, scope, &mut notes);

@@ -7,7 +7,7 @@ use std::slice;
 use super::patterns::Beginnings;
 use super::{Notes, Scope};
 use crate::rules::{Guard, Rules};
-use crate::{Catalog, Route, Service};
+use crate::{Catalog, ClientCertificates, Route, Service};
 
 pub(super) const GUARDS: [Guard; 5] =
     [Guard::Allow, Guard::Deny, Guard::RateLimit, Guard::BasicAuth, Guard::ForwardAuth];
@@ -26,7 +26,7 @@ pub enum Bypass {
 impl Service {
     /// The authorities of which each client needs a certificate.
     pub fn client_ca(&self) -> Option<&Path> {
-        self.tls.as_ref()?.client_ca.as_deref()
+        self.tls.as_ref().filter(|tls| tls.client_certificates == ClientCertificates::Required)?.client_ca.as_deref()
     }
 
     /// Whether the clients of another service, `entry`, may reach the targets of this one, which is called `name`.
@@ -37,7 +37,8 @@ impl Service {
         if self.client_ca().is_some_and(|own| entry.client_ca() != Some(own)) {
             return Err(Bypass::ClientCertificate);
         }
-        let guards_targets = |route: &Route| route.to.as_ref().is_none_or(|to| to == name) && restricts(&route.rules);
+        let guards_targets =
+            |route: &Route| route.destinations_or(name).any(|to| to == name) && restricts(&route.rules);
         if self.routes.iter().any(guards_targets) { Err(Bypass::GuardedRoutes) } else { Ok(()) }
     }
 }
@@ -58,18 +59,22 @@ pub(crate) fn check_shadows(routes: &[Route]) -> Result<(), String> {
 }
 
 pub(super) fn of_service(name: &str, service: &Service, catalog: &Catalog, scope: Scope, notes: &mut Notes<'_>) {
-    if service.listen.is_empty() {
+    if !service.has_port() {
         return; // none of its routes is followed, which has a warning of its own
     }
     let beginnings = Vec::from_iter(service.routes.iter().map(|route| Beginnings::of(route.pattern.as_deref()?)));
     for (at, route) in service.routes.iter().enumerate() {
         let key = format!("routes.{}", at + 1);
-        let other = route.to.as_ref().filter(|to| *to != name).and_then(|to| catalog.services.get_key_value(to));
-        let is_answered = route.rules.always_answers() || other.is_some_and(|(_, other)| other.rules.always_answers());
+        let others =
+            route.destinations().filter(|to| *to != name).filter_map(|to| Some((to, catalog.services.get(to)?)));
+        let others = Vec::from_iter(others);
+        let is_answered = route.rules.always_answers() || others.iter().any(|(_, other)| other.rules.always_answers());
         let shadows = shadows_with_patterns(&service.routes, &beginnings, at);
         let is_opened_by = |earlier: usize| opens(name, &service.routes[earlier], route, catalog);
         let written_by = |rules: &Rules| route.header_names().find(|header| is_written_by_guard(rules, header));
-        if let Some(header) = written_by(&route.rules).or_else(|| written_by(&other?.1.rules)) {
+        if let Some(header) =
+            written_by(&route.rules).or_else(|| others.iter().find_map(|(_, other)| written_by(&other.rules)))
+        {
             let why =
                 format!("any client could choose it by sending {header}, since routes come before authentication");
             notes.refuse(&key, format!("{why}: let the target decide by that header"));
@@ -85,13 +90,13 @@ pub(super) fn of_service(name: &str, service: &Service, catalog: &Catalog, scope
         {
             let why = format!("it never matches, since {header} is believed only from `trusted_proxies`: list them");
             if restricts(&route.rules) { notes.refuse(&key, why) } else { notes.warn(&key, why) }
-        } else if service.rules.always_answers() && !is_answered && route.to.is_some() {
+        } else if service.rules.always_answers() && !is_answered && route.destinations().next().is_some() {
             let why =
                 "it reaches no target, since this service's rules answer every request: move them to a last route";
             notes.warn(&key, why);
         }
-        if let Some((to, other)) = other {
-            of_destination(&key, service, (to, other), scope, notes);
+        for other in others {
+            of_destination(&key, service, other, scope, notes);
         }
     }
 }
@@ -102,7 +107,7 @@ fn of_destination(key: &str, entry: &Service, (to, other): (&str, &Service), sco
             key,
             format!(
                 "each client of this route is refused, since {to} has tls.client_ca, and certificates are asked for where clients \
-                 connect: give this service the same tls.client_ca, or give {to} a port of its own and remove the route"
+                 connect: give this service the same tls.client_ca, or give {to} `hosts` and this port, and remove the route"
             ),
         ),
         Err(Bypass::GuardedRoutes) => notes.refuse(
@@ -124,7 +129,7 @@ fn of_destination(key: &str, entry: &Service, (to, other): (&str, &Service), sco
 
 /// Of a service whose targets only its own port leads to.
 pub(super) fn of_own_targets(name: &str, service: &Service, notes: &mut Notes<'_>) {
-    let leads_away = |route: &Route| route.to.as_ref().is_some_and(|to| to != name) || route.rules.always_answers();
+    let leads_away = |route: &Route| route.destinations_or(name).all(|to| to != name) || route.rules.always_answers();
     let takes_all =
         |route: &Route| route.host.is_empty() && route.methods.is_empty() && covers(route, &Route::default());
     if let Some(at) = service.routes.iter().position(takes_all)
@@ -138,17 +143,19 @@ pub(super) fn of_own_targets(name: &str, service: &Service, notes: &mut Notes<'_
 /// Whether `earlier` lets requests in that `shadowed` would keep from the same targets. Both are routes of the service `name`.
 fn opens(name: &str, earlier: &Route, shadowed: &Route, catalog: &Catalog) -> bool {
     let is_lost = |rules: &Rules| restricts(rules) && !is_as_strict(&earlier.rules, rules);
-    let [taken, meant] = [earlier, shadowed].map(|route| route.to.as_deref().unwrap_or(name));
-    let destinations =
-        catalog.services.get(taken).zip(catalog.services.get(meant)).filter(|_| meant != name && meant != taken);
-    is_lost(&shadowed.rules)
-        || destinations.is_some_and(|(taken, meant)| {
-            if !is_lost(&meant.rules) || is_as_strict(&taken.rules, &meant.rules) {
-                return false;
-            }
-            let addresses = BTreeSet::from_iter(taken.targets.iter().map(|target| &target.address));
-            meant.targets.iter().any(|target| addresses.contains(&target.address))
-        })
+    let reaches_its_targets = |taken: &Service, meant: &Service| {
+        if !is_lost(&meant.rules) || is_as_strict(&taken.rules, &meant.rules) {
+            return false;
+        }
+        let addresses = BTreeSet::from_iter(taken.targets.iter().map(|target| &target.address));
+        meant.targets.iter().any(|target| addresses.contains(&target.address))
+    };
+    let meant = shadowed.destinations().filter(|meant| *meant != name);
+    let pairs = meant.flat_map(|meant| earlier.destinations_or(name).map(move |taken| (taken, meant)));
+    let mut pairs = pairs
+        .filter(|(taken, meant)| taken != meant)
+        .filter_map(|(taken, meant)| catalog.services.get(taken).zip(catalog.services.get(meant)));
+    is_lost(&shadowed.rules) || pairs.any(|(taken, meant)| reaches_its_targets(taken, meant))
 }
 
 /// Like [`shadows`], where patterns also count by their `beginnings`. In nginx, a pattern wins over a prefix wherever it stands.

@@ -31,9 +31,10 @@ pub(super) fn of_unreached(service: &Service, scope: Scope, notes: &mut Notes<'_
     true
 }
 
-/// Of a service that only `forward_auth` asks.
+/// Of a service that only `forward_auth` or `mirror` asks.
 pub(super) fn of_judge(service: &Service, scope: Scope, notes: &mut Notes<'_>) {
-    let why = "they have no effect, since only forward_auth asks this service: move them to the service that asks";
+    let why =
+        "they have no effect, since only forward_auth or mirror asks this service: move them to the service that asks";
     // In a cluster, a route to it may still come.
     if scope.is_file() && GUARDS.iter().any(|&guard| service.rules.has(guard)) {
         notes.refuse("rules", why);
@@ -43,7 +44,7 @@ pub(super) fn of_judge(service: &Service, scope: Scope, notes: &mut Notes<'_>) {
 }
 
 pub(super) fn of_service(service: &Service, scope: Scope, notes: &mut Notes<'_>) {
-    if service.listen.is_empty() {
+    if !service.has_port() {
         without_port(service, notes);
     }
     let only_routes = !service.routes.is_empty() && service.election.is_none();

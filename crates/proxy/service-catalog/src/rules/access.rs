@@ -89,10 +89,12 @@ impl Rules {
 }
 
 impl Service {
-    /// The services that its rules `forward_auth` ask.
-    pub fn judges(&self) -> impl Iterator<Item = &str> {
-        let all = self.routes.iter().map(|route| &route.rules).chain([&self.rules]);
-        all.filter_map(|rules| Some(&*rules.forward_auth.as_ref()?.service))
+    /// The services that its rules send requests of their own to, each with the name of the rule.
+    pub fn asked(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        self.routes.iter().map(|route| &route.rules).chain([&self.rules]).flat_map(|rules| {
+            let judge = rules.forward_auth.as_ref().map(|judge| ("forward_auth", &*judge.service));
+            judge.into_iter().chain(rules.mirror.as_ref().map(|mirror| ("mirror", &*mirror.to)))
+        })
     }
 
     pub(crate) fn check_skips(&self) -> Result<(), String> {

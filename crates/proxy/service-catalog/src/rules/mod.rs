@@ -25,8 +25,8 @@ pub use self::password_hash::PasswordHash;
 pub use self::size::BodyLimit;
 pub use self::template::{Piece, Template, Variable};
 pub use self::url::UrlTemplate;
-use crate::Network;
 use crate::text::is_default;
+use crate::{Network, check_name};
 
 /// The rules of a service or a route.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug, Default, JsonSchema)]
@@ -80,6 +80,29 @@ pub struct Rules {
     /// [Compresses](../proxy/compression.md) the responses of targets.
     #[serde(skip_serializing_if = "is_default")]
     pub compress: Option<Compress>,
+    /// [Copies requests](../proxy/rules.md#mirroring) to another service.
+    #[serde(skip_serializing_if = "is_default")]
+    pub mirror: Option<MirrorRule>,
+}
+
+/// Sends copies of requests to another service, and throws its answers away.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, JsonSchema)]
+#[serde(deny_unknown_fields, expecting = "a table like { to = \"next\", percent = 10 }")]
+pub struct MirrorRule {
+    /// The service whose targets get the copies. Its rules and routes do not apply.
+    pub to: String,
+    /// How many of 100 requests are copied. Default: all.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub percent: Option<u32>,
+}
+
+impl MirrorRule {
+    fn check(&self) -> Result<(), String> {
+        if self.percent.is_some_and(|percent| percent > 100) {
+            return Err("write a percent from 0 to 100".to_owned());
+        }
+        check_name(&self.to)
+    }
 }
 
 /// The parts of a path that a route has found, and that variables can name.
@@ -109,6 +132,7 @@ impl Rules {
             ("request_headers", header::check_request(&self.request_headers, matched)),
             ("response_headers", header::check_response(&self.response_headers, matched)),
             ("replace_in_response", header::check_replacements(&self.replace_in_response, matched)),
+            ("mirror", self.mirror.as_ref().map_or(Ok(()), MirrorRule::check)),
             ("error_pages", self.error_pages.values().try_for_each(|error| error.page().check_given())),
         ];
         for (key, check) in checks {

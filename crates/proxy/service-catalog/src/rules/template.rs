@@ -34,6 +34,12 @@ pub enum Variable {
     Client,
     /// The common name in the client's certificate.
     CommonName,
+    /// That certificate as DER in base64.
+    Certificate,
+    /// That certificate as PEM, percent-encoded.
+    CertificatePem,
+    /// `SUCCESS` if the client has shown a trusted certificate, and otherwise `NONE`.
+    Verified,
     /// The host in lower case, without its port.
     Host,
     /// `http` or `https`.
@@ -131,6 +137,9 @@ impl FromStr for Variable {
         Ok(match (name.as_bytes(), name.strip_prefix("header:")) {
             (b"client", _) => Self::Client,
             (b"common_name", _) => Self::CommonName,
+            (b"certificate", _) => Self::Certificate,
+            (b"certificate_pem", _) => Self::CertificatePem,
+            (b"verified", _) => Self::Verified,
             (b"host", _) => Self::Host,
             (b"scheme", _) => Self::Scheme,
             (b"port", _) => Self::Port,
@@ -144,8 +153,8 @@ impl FromStr for Variable {
             (_, Some(header)) if is_token(header) => Self::Header(header.to_ascii_lowercase()),
             _ => {
                 return Err(format!(
-                    "{{{name}}} is not a variable: write client, common_name, host, scheme, port, method, path, query, \
-                     uri, rest, 1 to 9, request_id or header:NAME in the braces, or {{{{{name}}}}} for the text itself"
+                    "{{{name}}} is not a variable: write client, common_name, certificate, certificate_pem, verified, host, \
+                     scheme, port, method, path, query, uri, rest, 1 to 9, request_id or header:NAME in the braces, or {{{{{name}}}}} for the text itself"
                 ));
             }
         })

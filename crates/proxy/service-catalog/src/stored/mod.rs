@@ -30,6 +30,8 @@ pub const SERVICES_PREFIX: &str = "quorate/services/";
 pub const PROXIES_PREFIX: &str = "quorate/proxies/";
 /// The longest settings of a service, as JSON.
 pub const SETTINGS_BYTES_MAX: usize = 128 << 10;
+/// The longest settings of all services together.
+const ALL_SETTINGS_BYTES_MAX: usize = 128 << 20;
 /// The most targets of all services together.
 pub const ALL_TARGETS_MAX: usize = 100_000;
 /// The longest settings of a target, as JSON.
@@ -164,6 +166,8 @@ impl<T: PartialEq> Entry<T> {
 #[derive(Clone, Debug, Default)]
 struct Keys {
     settings: Option<Entry<Service>>,
+    /// The length of the longest settings that it may hold.
+    settings_bytes: usize,
     targets: BTreeMap<String, Entry<Target>>,
 }
 
@@ -196,6 +200,7 @@ impl Keys {
 pub struct Mirror {
     services: BTreeMap<String, Keys>,
     target_count: usize,
+    settings_bytes: usize,
     /// The first service of which a key was left out because of a limit.
     left_out: Option<String>,
 }
@@ -204,7 +209,10 @@ impl Mirror {
     /// Notes that a key was written.
     pub fn put(&mut self, key: &[u8], value: &[u8], revision: u64, lease: i64) {
         let Some((name, address)) = parse_key(key) else { return };
-        if !self.has_room(name, address) {
+        let settings_bytes = if address.is_none() { value.len().min(SETTINGS_BYTES_MAX) } else { 0 };
+        let replaced_bytes = self.services.get(name).map_or(0, |keys| keys.settings_bytes);
+        let grown_bytes = settings_bytes.saturating_sub(replaced_bytes);
+        if !self.has_room(name, address) || self.settings_bytes + grown_bytes > ALL_SETTINGS_BYTES_MAX {
             self.left_out.get_or_insert_with(|| name.to_owned());
             return;
         }
@@ -213,6 +221,8 @@ impl Mirror {
             let entry = Entry::new(read_target(address, value), revision, lease, keys.targets.get(address));
             self.target_count += usize::from(keys.targets.insert(address.to_owned(), entry).is_none());
         } else {
+            keys.settings_bytes += grown_bytes;
+            self.settings_bytes += grown_bytes;
             keys.settings = Some(Entry::new(read_settings(name, value), revision, lease, keys.settings.as_ref()));
         }
     }
@@ -235,7 +245,10 @@ impl Mirror {
         let Some(keys) = self.services.get_mut(name) else { return };
         match address {
             Some(address) => self.target_count -= usize::from(keys.targets.remove(address).is_some()),
-            None => keys.settings = None,
+            None => {
+                keys.settings = None;
+                self.settings_bytes -= std::mem::take(&mut keys.settings_bytes);
+            }
         }
         if keys.settings.is_none() && keys.targets.is_empty() {
             self.services.remove(name);
@@ -271,7 +284,7 @@ impl Mirror {
 
     /// The newest revision of a service's keys that `served` does not follow. `now` stands for that of a key that is deleted.
     pub fn newest_refused(&self, name: &str, served: Option<&Service>, now: u64) -> Option<u64> {
-        let Keys { settings, targets } = self.services.get(name)?;
+        let Keys { settings, targets, .. } = self.services.get(name)?;
         let served_targets = served.iter().flat_map(|served| &served.targets);
         let served_targets: BTreeMap<_, _> = served_targets.map(|target| (&target.address, target)).collect();
         let served = served.map(|served| Service { targets: Vec::new(), ..served.clone() });
@@ -294,7 +307,10 @@ impl Mirror {
             problems.extend(own);
         }
         if let Some(name) = &self.left_out {
-            let limits = format!("{SERVICES_MAX} services, {TARGETS_MAX} targets each, {ALL_TARGETS_MAX} in all");
+            let limits = format!(
+                "{SERVICES_MAX} services with {} MiB of settings, {TARGETS_MAX} targets each, {ALL_TARGETS_MAX} in all",
+                ALL_SETTINGS_BYTES_MAX >> 20
+            );
             problems.push(Problem::new(
                 name,
                 "",

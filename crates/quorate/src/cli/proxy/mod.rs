@@ -1,7 +1,8 @@
 //! The commands of the proxy. Here are the flags of `quorate proxy`; with a cluster, `quorate_control_plane` runs it.
 
+mod explain;
 mod overview;
-pub mod proxies;
+mod proxies;
 mod register;
 pub mod rollout;
 pub mod service;
@@ -9,7 +10,6 @@ mod settings;
 mod show;
 pub mod targets;
 
-use anyhow::anyhow;
 use quorate_command_line::Remote;
 use quorate_control_plane::daemon::Daemon;
 use quorate_proxy::Options;
@@ -23,6 +23,7 @@ use quorate_service_catalog::split_address;
   quorate proxy --config proxy.toml --check
   quorate proxy --config proxy.toml --takeover proxy.sock    run it again to replace the running proxy
   quorate proxy                                              the services of a cluster: see `quorate service --help`
+  quorate proxy --acme accept_terms=true                     the same, with certificates from Let's Encrypt for its sites
   quorate proxy --endpoints 10.0.0.1:2379 --admin :9900      so that nodes on other machines get its live figures")]
 pub struct ProxyArgs {
     #[command(flatten)]
@@ -33,12 +34,33 @@ pub struct ProxyArgs {
     advertise_admin: Option<String>,
 }
 
+/// What `quorate proxy` does instead of running one.
+#[derive(clap::Subcommand, Debug)]
+pub enum ProxyCommand {
+    /// List the proxies of a cluster, with the services that each serves, and its problems.
+    #[command(after_help = "Examples:
+  quorate proxy list
+  quorate proxy list --output json | jq -r '.proxies[] | select(.problems != []) | .host'
+
+A proxy that has died stays in the list for 10 s. One that runs from flags or a file is in no cluster's list.")]
+    List,
+    /// Say which site, route, rules and targets a request would get. Nothing is sent.
+    Explain(Box<explain::ExplainArgs>),
+}
+
+/// Runs one of them.
+pub async fn command(remote: &Remote, command: ProxyCommand) -> anyhow::Result<()> {
+    match command {
+        ProxyCommand::List => proxies::list(remote).await,
+        ProxyCommand::Explain(args) => explain::run(remote, &args).await,
+    }
+}
+
 /// Runs `quorate proxy` until it has drained.
 pub async fn proxy(remote: &Remote, args: ProxyArgs) -> anyhow::Result<()> {
     if args.options.is_standalone() {
         return Ok(quorate_proxy::run(args.options).await?);
     }
-    let settings = args.options.settings();
-    settings.check().map_err(|(key, why)| anyhow!("--{}: {why}", key.replace('_', "-")))?;
+    let settings = args.options.settings()?;
     Daemon { cluster: remote.cluster(), settings, advertised_admin: args.advertise_admin }.run().await
 }

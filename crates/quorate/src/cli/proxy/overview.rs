@@ -40,7 +40,10 @@ fn route_lines(settings: &Value) -> Vec<Line> {
     let mut lines = Vec::from_iter(settings.get("rules").map(|rules| format!("rules: {}", keys_of(rules).join(", "))));
     for (route, number) in settings["routes"].as_array().into_iter().flatten().zip(1..) {
         let conditions = Some(keys_of(route).join(", ")).filter(|all| !all.is_empty());
-        let to = route["to"].as_str().map(|to| format!("to {to}"));
+        let to = route["to"]
+            .as_str()
+            .map(|to| format!("to {to}"))
+            .or_else(|| Some(format!("split {}", route.get("split")?)));
         let effects = Vec::from_iter(to.into_iter().chain(keys_of(&route["rules"])));
         let effects = if effects.is_empty() { "to its own targets".to_owned() } else { effects.join(", ") };
         lines.push(format!("route {number}: {} -> {effects}", conditions.as_deref().unwrap_or("all")));
@@ -49,9 +52,9 @@ fn route_lines(settings: &Value) -> Vec<Line> {
 }
 
 /// Each condition or rule with its value, unless that may have a secret or a whole page.
-fn keys_of(table: &Value) -> Vec<String> {
+pub(super) fn keys_of(table: &Value) -> Vec<String> {
     let written = |(key, value): (&String, &Value)| match (key.as_str(), value) {
-        ("to" | "rules", _) => None,
+        ("to" | "split" | "rules", _) => None,
         ("basic_auth" | "forward_auth" | "request_headers" | "error_pages", _) => Some(key.clone()),
         ("answer", _) => Some(format!("answer {}", value["status"].as_u64().unwrap_or(200))),
         (_, Value::String(text)) => Some(format!("{key} {text}")),

@@ -5,23 +5,11 @@ use quorate_control_plane::reports;
 use quorate_meter::ProxyRow;
 use serde_json::json;
 
-/// Looks at proxies instead of running one.
-#[derive(clap::Subcommand, Clone, Copy, Debug)]
-pub enum ProxyCommand {
-    /// List the proxies of a cluster, with the services that each serves, and its problems.
-    #[command(after_help = "Examples:
-  quorate proxy list
-  quorate proxy list --output json | jq -r '.proxies[] | select(.problems != []) | .host'
-
-A proxy that has died stays in the list for 10 s. One that runs from flags or a file is in no cluster's list.")]
-    List,
-}
-
 /// Runs `quorate proxy list`.
 ///
 /// # Errors
 /// When no node answers, or this user may not read where the proxies are.
-pub async fn list(remote: &Remote) -> anyhow::Result<()> {
+pub(super) async fn list(remote: &Remote) -> anyhow::Result<()> {
     let rows = reports::rows(&remote.cluster()).await?;
     remote.output.print(&json!({ "proxies": rows }), || lines(&rows))
 }

@@ -26,6 +26,7 @@ pub enum ServiceCommand {
     #[command(after_help = "Examples:
   quorate service create web --listen :8080 --policy two-choices
   quorate service create web --listen :8080 --to 10.0.0.5:80,10.0.0.6:80 --health /healthz
+  quorate service create blog --hosts blog.example.com --to 10.0.0.7:80
   quorate service create db --listen :5432 --protocol tcp --health tcp
   quorate service create web --file web.toml")]
     Create {
@@ -182,12 +183,18 @@ fn list_lines(list: &ServiceList) -> Vec<Line> {
     lines
 }
 
-/// Where a service listens, its protocol and its policy.
+/// Where a service listens and for which hosts, its protocol and its policy.
 pub(super) fn summary(settings: &Value) -> [String; 3] {
-    let listen: Vec<_> = settings["listen"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    let joined = |key: &str| {
+        let texts = settings[key].as_array().into_iter().flatten().chain([&settings[key]]).filter_map(Value::as_str);
+        Some(Vec::from_iter(texts).join(",")).filter(|all| !all.is_empty())
+    };
     let word = |key: &str, default: &str| settings[key].as_str().unwrap_or(default).to_owned();
     [
-        if listen.is_empty() { "-".to_owned() } else { listen.join(",") },
+        match (joined("listen"), joined("hosts")) {
+            (Some(listen), Some(hosts)) => format!("{listen} for {hosts}"),
+            (listen, hosts) => listen.or(hosts).unwrap_or_else(|| "-".to_owned()),
+        },
         word("protocol", "http"),
         word("policy", "round-robin"),
     ]

@@ -17,6 +17,9 @@ pub struct Settings {
     /// All settings, as TOML or JSON, with the keys of [services.NAME] in a proxy's file; `-` is standard input. Flags override it.
     #[arg(long)]
     pub(super) file: Option<PathBuf>,
+    /// Makes it a site with these names, like example.com or *.example.com. Without --listen it has HTTPS on the proxies' own ports.
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    hosts: Vec<String>,
     /// Where proxies listen, like 127.0.0.1:8080, or :8080 for all addresses.
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     listen: Vec<String>,
@@ -69,6 +72,7 @@ impl Settings {
     pub(super) fn fields(&self) -> anyhow::Result<Value> {
         let mut fields = self.file.as_deref().map_or_else(|| Ok(json!({})), read_file)?;
         let flags = [
+            ("hosts", json!(self.hosts)),
             ("listen", json!(self.listen)),
             ("targets", json!(self.to)),
             ("protocol", json!(self.protocol)),

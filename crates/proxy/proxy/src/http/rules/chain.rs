@@ -2,7 +2,7 @@
 
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, StatusCode, response};
-use quorate_service_catalog::rules::{BodyLimit, Compress, Compression, HttpsRedirect};
+use quorate_service_catalog::rules::{BodyLimit, Compress, Compression, HttpsRedirect, MirrorRule};
 
 use super::page::ErrorPage;
 use super::variables::Variables;
@@ -124,6 +124,11 @@ impl<'a> Chain<'a> {
         for cookie in head.owed_cookies() {
             response.append(header::SET_COOKIE, cookie.clone());
         }
+    }
+
+    /// Which service gets a copy of the request.
+    pub fn mirror(&self) -> Option<&'a MirrorRule> {
+        self.most_specific(|rules| rules.mirror.as_ref())
     }
 
     /// How a target's response is compressed.

@@ -9,6 +9,7 @@
 //! | `body_max`                    | the most specific           | `chain`     |
 //! | `redirect`, `answer`          | the most specific           | `page`      |
 //! | `rewrite`, `request_headers`  | all, one after the other    | `url`, `fields` |
+//! | `mirror`                      | the most specific           | `chain`     |
 //! | `error_pages`                 | the most specific           | `page`      |
 //! | `replace_in_response`         | all, the last set first     | `replace`   |
 //! | `response_headers`            | all, one after the other    | `fields`    |
@@ -26,7 +27,7 @@ mod url;
 mod variables;
 
 use http::StatusCode;
-use quorate_service_catalog::rules::{self as written, BodyLimit, Compress, HttpsRedirect, UrlTemplate};
+use quorate_service_catalog::rules::{self as written, BodyLimit, Compress, HttpsRedirect, MirrorRule, UrlTemplate};
 
 pub(super) use self::chain::Chain;
 use self::fields::FieldRule;
@@ -47,6 +48,7 @@ pub(crate) struct Rules {
     replacements: Vec<Replacement>,
     error_pages: Vec<ErrorPage>,
     compress: Option<Compress>,
+    mirror: Option<MirrorRule>,
 }
 
 /// What stands in for a target's response.
@@ -83,6 +85,7 @@ impl Rules {
             replacements: rules.replace_in_response.iter().map(Replacement::new).collect::<Result<_, _>>()?,
             error_pages: rules.error_pages.iter().map(ErrorPage::load).collect::<Result<_, _>>()?,
             compress: rules.compress.clone(),
+            mirror: rules.mirror.clone(),
         })))
     }
 

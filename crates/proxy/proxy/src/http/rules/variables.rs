@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::cell::OnceCell;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use quorate_service_catalog::rules::Variable;
 
 use crate::http::headers::Outgoing;
@@ -37,10 +39,18 @@ impl<'a> Variables<'a> {
 impl Values for Variables<'_> {
     fn get(&self, variable: &Variable) -> Cow<'_, [u8]> {
         let (head, [path, mark, query]) = (self.head, self.path_and_query);
-        let matched = head.request.uri.path();
+        let (matched, certificate) = (head.request.uri.path(), head.session.certificate.as_deref());
         let value = match variable {
             Variable::Client => head.client_text(),
-            Variable::CommonName => head.session.common_name.as_deref().unwrap_or_default().as_bytes(),
+            Variable::CommonName => certificate.and_then(|it| it.common_name.as_deref()).unwrap_or_default().as_bytes(),
+            Variable::Certificate => {
+                return certificate.map(|it| STANDARD.encode(&it.der)).unwrap_or_default().into_bytes().into();
+            }
+            Variable::CertificatePem => {
+                return certificate.map(|it| encoded_pem(&it.der)).unwrap_or_default().into_bytes().into();
+            }
+            Variable::Verified if certificate.is_some() => b"SUCCESS",
+            Variable::Verified => b"NONE",
             Variable::Host => match route::without_port(head.host) {
                 host if host.iter().any(u8::is_ascii_uppercase) => return host.to_ascii_lowercase().into(),
                 host => host,
@@ -62,4 +72,12 @@ impl Values for Variables<'_> {
         };
         Cow::Borrowed(value)
     }
+}
+
+/// A certificate as nginx passes it on.
+fn encoded_pem(der: &[u8]) -> String {
+    const LINE_BYTES: usize = 48;
+    let lines: String = der.chunks(LINE_BYTES).flat_map(|line| [STANDARD.encode(line), "%0A".to_owned()]).collect();
+    let lines = lines.replace('+', "%2B").replace('/', "%2F").replace('=', "%3D");
+    format!("-----BEGIN%20CERTIFICATE-----%0A{lines}-----END%20CERTIFICATE-----%0A")
 }
