@@ -182,10 +182,14 @@ impl<'f> Forwarding<'f> {
         Ok(None)
     }
 
-    /// Whether this node is, or is about to become, a member of a keyspace other than the default one.
+    /// Whether this node is, or is about to become, a member of the keyspace, so that it will answer by itself once it has caught up. In the
+    /// default keyspace that needs a leader, since etcd's clients expect a quick refusal without one.
     fn has_part(&self, number: u32) -> bool {
         let topology = &self.router.topology;
-        number > 0 && topology.state().has_part(number, topology.me())
+        match number {
+            0 => self.router.local.leader.has_leader() && topology.state().members(0).contains(&topology.me()),
+            _ => topology.state().has_part(number, topology.me()),
+        }
     }
 
     /// The call, with the operation id that this node gave to the write if the keyspace remembers such ids.
