@@ -10,7 +10,7 @@
 //! | `branch` | the stored form of a thread of control |
 //! | `text`, `parts`, `packed` | large data, which is stored beside the execution |
 //! | `run` | one step: enters and leaves states until all branches wait |
-//! | `flow` | how data flows through one state |
+//! | `flow`, `context` | how data flows through one state; what its expressions know of the execution |
 //! | `task`, `attempt` | a `Task` state, and each attempt to carry it out |
 //! | `mocked` | the attempts that a test case answers |
 //! | `verdict` | whether a failed attempt may have had an effect |
@@ -23,7 +23,7 @@
 //! | `children` | stops the executions that this one no longer waits for |
 //! | `signals`, `labels`, `spans` | its inbox; the names by which it is found; its part of a trace |
 //! | `mending` | whether it can go on under another definition |
-//! | `claims`, `version` | what each step asserts; the forms in which an execution is stored |
+//! | `claims`, `mutant`, `version` | what each step asserts; bugs that checks must find; the forms in which an execution is stored |
 //!
 //! Rejected: replaying the history, because an execution would then grow with its age.
 //! Source: the Amazon States Language specification, and the histories that AWS Step Functions writes.
@@ -34,6 +34,7 @@ mod branch;
 mod children;
 mod claims;
 mod compensation;
+mod context;
 mod event;
 pub(crate) mod fault;
 pub(crate) mod flow;
@@ -45,6 +46,7 @@ mod labels;
 mod map_run;
 mod mending;
 mod mocked;
+mod mutant;
 mod operation;
 mod packed;
 mod parts;
@@ -73,13 +75,14 @@ use self::compensation::Compensation;
 pub use self::compensation::SKIP;
 pub use self::event::Event;
 pub use self::interface::{
-    ActivityTask, Agenda, Call, CallFailure, Description, Input, Mutant, OperationState, Refusal, Rule, Start, Status,
-    Step, TaskId,
+    ActivityTask, Agenda, Call, CallFailure, Description, Input, OperationState, Refusal, Rule, Start, Status, Step,
+    TaskId,
 };
 pub use self::items::{READ_BYTES_MAX, READER_FAILED};
 pub use self::jobs::{JOB_MEMBER, JOB_PREFIX};
 pub use self::labels::{LABELS_MAX, Labels, with_labels};
 use self::map_run::MapRun;
+pub use self::mutant::Mutant;
 use self::operation::Operation;
 pub use self::parts::{Needs, Parts};
 pub use self::patience::{INTERRUPTED, Outage};

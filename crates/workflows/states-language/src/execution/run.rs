@@ -9,7 +9,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cell::Cell;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::branch::{Branch, BranchId, Chore, Errand, Lock, Phase, ROOT, Text, text, value};
 use super::event::{Details, Event};
@@ -20,9 +20,8 @@ use super::{
     Version,
 };
 use crate::definition::{Kind, Language, State};
-use crate::expression::Context;
 use crate::json;
-use crate::time::{self, Millis};
+use crate::time::Millis;
 
 /// The budget of a step, in bytes of history and of data that is parsed. The turn that exceeds it is the last.
 const STEP_BYTES_MAX: usize = 256 << 10;
@@ -408,63 +407,6 @@ impl<'r, 's> Run<'r, 's> {
         self.spend(bytes);
         self.execution.branch_mut(id).idle_bytes += bytes as u64;
         result
-    }
-}
-
-impl Execution {
-    pub(super) fn variable(&self, id: BranchId, name: &str) -> Option<&Text> {
-        self.lineage(id).find_map(|branch| branch.variables.get(name))
-    }
-
-    /// The token of a task: the public half of the token prefix, 32 digits of a hash, and the task's id in decimal. One token does
-    /// not lead to another.
-    #[must_use]
-    pub fn token(&self, task: TaskId) -> String {
-        let prefix = &self.start.token_prefix;
-        let proof = crate::expression::hash("SHA-256", format!("{prefix}:{task}").as_bytes()).expect("it is known");
-        format!("{}{}{task}", prefix.get(..prefix.len() / 2).unwrap_or_default(), &proof[..32])
-    }
-
-    pub(super) fn context(&self, id: BranchId, state: &State, extra: Extra, needed: Context) -> Value {
-        let (start, branch) = (&self.start, self.branch(id));
-        let mut context = json!({
-            "Execution": {
-                "Id": start.arn,
-                "Input": null,
-                "Name": start.name,
-                "RoleArn": start.role_arn,
-                "StartTime": time::text(self.started),
-            },
-            "StateMachine": {"Id": start.machine_arn, "Name": start.machine_name},
-            "State": {"Name": branch.state, "EnteredTime": time::text(branch.entered_at)},
-        });
-        if needed == Context::Whole {
-            context["Execution"]["Input"] = json::parse(self.input()).unwrap_or_default();
-        }
-        if !self.is_express() {
-            context["Execution"]["RedriveCount"] = self.redrives.into();
-        }
-        if let Some(at) = self.redriven {
-            context["Execution"]["RedriveTime"] = time::text(at).into();
-        }
-        if matches!(state.kind, Kind::Task(_) | Kind::Parallel(_) | Kind::Map(_)) {
-            context["State"]["RetryCount"] = branch.retries.iter().sum::<u64>().into();
-        }
-        match extra {
-            Extra::Nothing => {}
-            Extra::Token(task) => context["Task"] = json!({"Token": self.token(task)}),
-            Extra::Item(index, item) => {
-                let source = branch.fork.as_ref().and_then(|fork| fork.source()).unwrap_or(super::items::STATE_DATA);
-                context["Map"] = json!({"Item": {"Index": index, "Value": item, "Source": source}});
-            }
-        }
-        if let (Kind::Task(_), Some(operation_id)) = (&state.kind, &branch.operation_id) {
-            context["Task"]["OperationId"] = operation_id.as_str().into();
-        }
-        if let Some(lock) = self.lineage(id).find_map(|branch| branch.lock.as_ref()) {
-            context["Lock"] = json!({"Name": lock.name, "Fence": lock.fence});
-        }
-        context
     }
 }
 
