@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 from playwright.sync_api import Browser, expect, sync_playwright
-from rig import PATIENCE_S
+from proxy.test_services import Operator
+from rig import PATIENCE_S, Cluster
 
 from .tab import Tab
 
@@ -44,3 +45,9 @@ def visit(browser: Browser) -> Iterator[Callable[[str], Tab]]:
     errors = [error for tab in tabs for error in tab.unexcused()]
     context.close()
     assert errors == []
+
+
+@pytest.fixture
+def operator(binary: Path, folder: Path) -> Iterator[Operator]:
+    with Operator(Cluster(binary, folder, 1, settings="auth.bcrypt_cost = 4").up()) as operator:
+        yield operator

@@ -9,8 +9,8 @@ import pytest
 from playwright.sync_api import expect
 from proxy.harness import Origin, Response, fetch
 from proxy.test_live import register
-from proxy.test_services import Operator, load
-from rig import HOST, Cluster, free_port, until
+from proxy.test_services import load
+from rig import HOST, free_port, until
 
 #: Opens an address or clicks a text, and returns the milliseconds until a row with two texts is painted. Playwright's own search would
 #: take longer than the page.
@@ -26,12 +26,6 @@ MEASURE = """async ([step, name, text]) => {
     await frame();
     return Math.round(performance.now() - began);
 }"""
-
-
-@pytest.fixture
-def operator(binary, folder):
-    with Operator(Cluster(binary, folder, 1, settings="auth.bcrypt_cost = 4").up()) as operator:
-        yield operator
 
 
 def test_a_service_leads_from_its_port_to_a_bad_canary_and_each_action_works(operator, visit):

@@ -27,14 +27,21 @@ export function Period({ seconds, isMeasuring }: { seconds?: number; isMeasuring
   return seconds ? <span class="quiet">last {duration(Math.max(Math.round(seconds), 1) * 1000)}</span> : null;
 }
 
+export function latency(ms?: number | null): string {
+  return typeof ms === "number" ? `${ms < 1 ? ms.toFixed(2) : rounded(ms)} ms` : "–";
+}
+
+/** A few errors do not round to none. The space after `<` does not break, so a chart takes it as part of the number. */
+export function percentage(percent: number): string {
+  return `${percent > 0 && percent < 0.1 ? "<\u00a00.1" : rounded(percent)} %`;
+}
+
 export function FigureCells({ of }: { of?: Figures }) {
-  const latency = (ms?: number | null) => (typeof ms === "number" ? `${ms < 1 ? ms.toFixed(2) : rounded(ms)} ms` : "–");
   const percent = of?.requests ? (100 * Number(of.errors)) / Number(of.requests) : undefined;
-  const errors = percent && percent < 0.1 ? "< 0.1" : rounded(percent ?? 0);
   return (
     <>
       <td class="number">{of ? rounded(Number(of.requests_per_second)) : "–"}</td>
-      <td class={percent ? "number failing" : "number"}>{percent === undefined ? "–" : `${errors} %`}</td>
+      <td class={percent ? "number failing" : "number"}>{percent === undefined ? "–" : percentage(percent)}</td>
       <td class="number">{latency(of?.p50_ms)}</td>
       <td class="number">{latency(of?.p99_ms)}</td>
     </>

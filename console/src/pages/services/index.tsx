@@ -4,26 +4,46 @@ import { get } from "../../api/http";
 import { type LiveServices, PROXIES_PREFIX, SERVICES_PREFIX, type Summary } from "../../api/services";
 import type { User } from "../../api/user";
 import { count } from "../../format";
+import { Guarded } from "../../parts/action";
 import { Badge, Card, Empty, Loaded, Page, Table } from "../../parts/basics";
 import { ChoiceFilter, TextFilter } from "../../parts/filter";
 import { Pager, usePages } from "../../parts/pager";
 import { usePoll } from "../../poll";
 import { link, route } from "../../route";
 import { useStore } from "../../store";
+import { Editor, type Kind } from "./editor";
 import { FIGURES, FigureCells, NoFigures, pauseOf, StateBadges } from "./figures";
 import { OneService } from "./service";
 
 const PAUSE = pauseOf(1500);
+const HOSTS_SHOWN_MAX = 2;
+const KINDS: Kind[] = ["site", "service"];
 const CHOICES: [string, string][] = [
   ["", "All services"],
   ["1", "With trouble"],
 ];
 
 export function ServicesPage({ user }: { user: User }) {
-  const name = useStore(route).query.get("name");
-  if (name) return <OneService key={name} user={user} name={name} />;
+  const { query } = useStore(route);
+  const name = query.get("name");
+  if (name) return <OneService key={name} user={user} name={name} mode={query.has("edit") ? "edit" : "show"} />;
+  const created = KINDS.find((kind) => kind === query.get("new"));
+  if (created) {
+    return (
+      <Page title={`New ${created}`} tools={<a href={link("services")}>All services</a>}>
+        <Editor key={created} user={user} kind={created} />
+      </Page>
+    );
+  }
+  const tools = KINDS.map((kind) => (
+    <Guarded key={kind} lacks={user.lacksAnyWrite()} onClick={() => location.assign(link("services", { new: kind }))}>
+      New {kind}
+    </Guarded>
+  ));
   return (
-    <Page title="Services">{user.mayReadPrefix(SERVICES_PREFIX) ? <All user={user} /> : <Own user={user} />}</Page>
+    <Page title="Services" tools={tools}>
+      {user.mayReadPrefix(SERVICES_PREFIX) ? <All user={user} /> : <Own user={user} />}
+    </Page>
   );
 }
 
@@ -57,7 +77,7 @@ function All({ user }: { user: User }) {
   return (
     <>
       <div class="toolbar">
-        <TextFilter name="search" label="Search" hint="Name or port" />
+        <TextFilter name="search" label="Search" hint="Name, host or port" />
         <ChoiceFilter name="troubled" label="Trouble" options={CHOICES} />
       </div>
       <Loaded from={polled}>
@@ -74,7 +94,7 @@ function All({ user }: { user: User }) {
             >
               {!hasFigures && <NoFigures />}
               {services.length > 0 ? (
-                <Table label="services" stacks columns={["Service", "Listens on", "Targets", ...FIGURES]}>
+                <Table label="services" stacks columns={["Service", "Reached at", "Targets", ...FIGURES]}>
                   {services.map((service) => (
                     <ServiceRow
                       key={service.name}
@@ -87,7 +107,8 @@ function All({ user }: { user: User }) {
                 <Empty title="No service matches" />
               ) : (
                 <Empty title="There are no services" command="quorate service create web --listen :8080">
-                  A service is a port, and the targets that get its requests. Create one:
+                  A service is a port, and the targets that get its requests. A site shares its port with others. Create
+                  one above, or with:
                 </Empty>
               )}
               <Pager pages={pages} next={next?.slice(1)} />
@@ -101,7 +122,8 @@ function All({ user }: { user: User }) {
 }
 
 function ServiceRow({ service, isMeasured }: { service: Summary; isMeasured: boolean }) {
-  const { name, listen, routes, states, trouble } = service;
+  const { name, hosts, listen, routes, states, trouble } = service;
+  const moreHosts = hosts.length - HOSTS_SHOWN_MAX;
   return (
     <tr>
       <th scope="row">
@@ -109,9 +131,15 @@ function ServiceRow({ service, isMeasured }: { service: Summary; isMeasured: boo
         {trouble && <Badge tone={service.unavailable ? "error" : "warning"}>{trouble}</Badge>}
       </th>
       <td class="cut">
+        {hosts.length > 0 && (
+          <div class="cut" title={hosts.join(", ")}>
+            <span class="mono">{hosts.slice(0, HOSTS_SHOWN_MAX).join(", ")}</span>
+            {moreHosts > 0 && <small> and {moreHosts} more</small>}
+          </div>
+        )}
         <span class="mono">{listen.join(", ")}</span>{" "}
         <small>
-          {listen.length > 0 ? service.protocol : "no port"}
+          {listen.length > 0 ? service.protocol : hosts.length > 0 ? "the proxies’ ports" : "no port"}
           {routes > 0 && `, ${count(routes, "route")}`}
         </small>
       </td>

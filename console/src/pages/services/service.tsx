@@ -3,6 +3,7 @@
 import { type Events, loadEvents } from "../../api/events";
 import { get } from "../../api/http";
 import {
+  change,
   keyOf,
   type LiveService,
   PROXIES_PREFIX,
@@ -12,16 +13,19 @@ import {
   servicePath,
 } from "../../api/services";
 import type { User } from "../../api/user";
-import { count } from "../../format";
+import { count, rounded } from "../../format";
+import { Action, Guarded } from "../../parts/action";
 import { Card, Empty, Loaded, Notice, Page } from "../../parts/basics";
 import { EventList } from "../../parts/events";
 import { useFresh, usePoll } from "../../poll";
 import { link } from "../../route";
 import { Certificates } from "./certificates";
+import { Charts } from "./charts";
+import { EditedService } from "./editor";
 import { Experiment } from "./experiment";
 import { NoFigures, pauseOf } from "./figures";
 import { Rollout } from "./rollout";
-import { answers, RuleList } from "./rules";
+import { answers, conditions, RuleList } from "./rules";
 import { Targets } from "./targets";
 
 const EVENTS_MAX = 8;
@@ -37,20 +41,60 @@ export interface View {
   isMeasuring?: boolean;
 }
 
-export function OneService({ user, name }: { user: User; name: string }) {
+export function OneService({ user, name, mode }: { user: User; name: string; mode: "show" | "edit" }) {
   const prefix = keyOf(name);
   const mayRead = user.mayReadPrefix(prefix);
   const stored = usePoll(name, 2000, mayRead ? (signal) => get<Service>(servicePath(name), signal) : undefined);
+  const isGone = stored.failure?.status === 404;
+  const tools = (
+    <>
+      <a href={link("services")}>All services</a>
+      {mode === "show" && stored.value && !isGone && <Changes user={user} service={stored.value} />}
+    </>
+  );
   return (
-    <Page title={name} tools={<a href={link("services")}>All services</a>}>
+    <Page title={mode === "edit" ? `Edit ${name}` : name} tools={tools}>
       {!mayRead ? (
         <Empty title="You may not see this service">That needs the permission to read the prefix {prefix}.</Empty>
       ) : (
-        <Loaded from={stored.failure?.status === 404 ? { failure: stored.failure } : stored}>
-          {(service) => <Details user={user} service={service} />}
+        <Loaded from={isGone && mode === "show" ? { failure: stored.failure } : stored}>
+          {(service) =>
+            mode === "edit" ? (
+              <EditedService user={user} service={service} />
+            ) : (
+              <Details user={user} service={service} />
+            )
+          }
         </Loaded>
       )}
     </Page>
+  );
+}
+
+function Changes({ user, service: { name, revision, targets } }: View) {
+  const remove = async () => {
+    await change("DELETE", name, undefined, revision);
+    location.hash = link("services");
+    return `Deleted ${name}.`;
+  };
+  return (
+    <>
+      <Guarded
+        lacks={user.lacksWrite(keyOf(name, "settings"))}
+        onClick={() => location.assign(link("services", { name, edit: "1" }))}
+      >
+        Edit
+      </Guarded>
+      <Action
+        verb="Delete"
+        title={`Delete ${name}?`}
+        tone="danger"
+        lacks={user.lacksWriteBelow(keyOf(name))}
+        perform={remove}
+      >
+        <p>All proxies stop serving it. Its settings and its {count(targets.length, "target")} are removed.</p>
+      </Action>
+    </>
   );
 }
 
@@ -85,6 +129,7 @@ function Details({ user, service }: View) {
           ))}
         </Notice>
       )}
+      {hasFigures && <Charts live={live} />}
       <Rollout {...view} />
       <Ways {...view} />
       {service.settings.rules && (
@@ -117,31 +162,41 @@ function Ways({ user, service, live }: View) {
       <small>{settings.election ? `the leader of ${settings.election}` : (settings.policy ?? "round-robin")}</small>
     </span>
   );
-  const destination = ({ to = name, rules }: Route, from: Service) => (
+  const named = (to: string) => (to === name ? own : toService(to));
+  const destination = ({ to = name, split, rules }: Route, from: Service) => (
     <div>
-      {answers(rules) || answers(from.settings.rules) ? <b>the proxy answers</b> : to === name ? own : toService(to)}
+      {answers(rules) || answers(from.settings.rules) ? <b>the proxy answers</b> : split ? shares(split) : named(to)}
       <RuleList rules={rules} />
     </div>
   );
+  const shares = (split: Record<string, number>) => {
+    const total = Object.values(split).reduce((sum, weight) => sum + weight, 0);
+    return Object.entries(split).map(([to, weight]) => (
+      <div key={to}>
+        {rounded((100 * weight) / total)} % {named(to)}
+      </div>
+    ));
+  };
   const ways = (from: Service) => {
     const isOwn = from === service;
-    const { listen = [], protocol = "http", tls, routes = [] } = from.settings;
+    const { hosts = [], listen = [], listen_plain = [], routes = [] } = from.settings;
     return (
       <li key={from.name}>
         <div class="port">
-          {[listen].flat().map((address) => (
+          {[hosts, listen].flat().map((address) => (
             <b key={address} class="mono">
               {address}
             </b>
           ))}
           <small>
-            {listen.length > 0 ? `${protocol}${tls ? " with TLS" : ""}` : "no port"}
+            {transport(from)}
+            {listen_plain.length > 0 && `, without TLS on ${[listen_plain].flat().join(", ")}`}
             {!isOwn && <>, of {toService(from.name)}</>}
           </small>
         </div>
         <ol>
           {routes
-            .filter(({ to }) => isOwn || to === name)
+            .filter(({ to, split = {} }) => isOwn || to === name || Object.hasOwn(split, name))
             .map((rule, at) => (
               <li key={at}>
                 <span class="mono">{conditions(rule)}</span> {destination(rule, from)}
@@ -162,7 +217,7 @@ function Ways({ user, service, live }: View) {
   return (
     <Card title="Ports and routes" tools={<span class="quiet">{tools}</span>}>
       <ul class="ways">
-        {(settings.listen || settings.routes || leading.length === 0) && ways(service)}
+        {(settings.hosts || settings.listen || settings.routes || leading.length === 0) && ways(service)}
         {leading.map(ways)}
       </ul>
     </Card>
@@ -173,12 +228,7 @@ function toService(name: string) {
   return <a href={link("services", { name })}>{name}</a>;
 }
 
-function conditions({ host = "", methods = [], path = "", pattern, headers = {} }: Route): string {
-  const named = Object.entries(headers).map(([name, value]) => `${name}: ${value}`);
-  const places = [host].flat().map((name) => name + path);
-  return (
-    [[methods].flat().join(" or "), places.join(" or "), pattern && `~ ${pattern}`, ...named]
-      .filter(Boolean)
-      .join(", ") || "everything"
-  );
+function transport({ settings: { hosts, listen, protocol = "http", tls } }: Service): string {
+  if (listen) return `${protocol}${tls ? " with TLS" : ""}`;
+  return hosts ? `${protocol} with TLS, on the proxies’ ports` : "no port";
 }

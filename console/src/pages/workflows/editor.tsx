@@ -7,16 +7,15 @@ import type { User } from "../../api/user";
 import { change, type Graph, grantName, load, type Machine, path, short } from "../../api/workflows";
 import { fromText } from "../../bytes";
 import { Action } from "../../parts/action";
-import { Badge, Card, Empty, Loaded, Notice } from "../../parts/basics";
+import { Card, Empty, Loaded, Notice } from "../../parts/basics";
 import { Difference } from "../../parts/difference";
+import { REVIEW_PAUSE_MS, Source, useSettled, Validity } from "../../parts/editor";
+import { indented } from "../../parts/fields";
 import { usePoll } from "../../poll";
-import { indented } from "./fields";
 import { Picture } from "./graph";
 import { here, SETTINGS_PAUSE_MS } from "./parts";
 import { type Tested, TestRun } from "./test-run";
 
-const TYPING_PAUSE_MS = 400;
-const REVIEW_PAUSE_MS = 60_000;
 const EXAMPLE = indented('{"StartAt":"Greet","States":{"Greet":{"Type":"Pass","Result":"Hello","End":true}}}');
 
 interface Review extends api.Validation {
@@ -121,23 +120,12 @@ function Editor({ text, type, onInput }: { text: string; type: string; onInput: 
   const result = tested?.definition === text ? tested : undefined;
   const shown = result?.graph ?? graph;
   const isValid = reviewed?.result === "OK";
-  const verdict = reviewed?.definition === text && (
-    <Badge tone={isValid ? "good" : "error"}>{isValid ? "valid" : "not valid"}</Badge>
-  );
+  const verdict = reviewed?.definition === text && <Validity isValid={isValid} />;
   return (
     <div class="sides">
       <div class="stack">
         <Card title="Definition" tools={verdict}>
-          <textarea
-            class="source"
-            aria-label="Definition, as JSON"
-            rows={22}
-            wrap="off"
-            spellcheck={false}
-            autocapitalize="off"
-            value={text}
-            onInput={(event) => onInput(event.currentTarget.value)}
-          />
+          <Source label="Definition" rows={22} text={text} onInput={onInput} />
           {failure && <Notice tone="error">{failure.message}</Notice>}
           {reviewed?.diagnostics.map(({ severity, message, location }, at) => (
             <Notice key={at} tone={severity === "ERROR" ? "error" : "warning"}>
@@ -180,14 +168,4 @@ async function createActivities(user: User, definition: string): Promise<string>
     }
   }
   return "";
-}
-
-/** The text as it was when the user last stopped typing. */
-function useSettled(text: string): string {
-  const [settled, setSettled] = useState(text);
-  useEffect(() => {
-    const timer = setTimeout(() => setSettled(text), TYPING_PAUSE_MS);
-    return () => clearTimeout(timer);
-  }, [text]);
-  return settled;
 }

@@ -7,8 +7,8 @@ import { batch, change, grantName, type Outcome, type Summary, short } from "../
 import { clock, count, duration } from "../../format";
 import { Action } from "../../parts/action";
 import { Badge, type Tone } from "../../parts/basics";
+import { Field, filled } from "../../parts/fields";
 import { link } from "../../route";
-import { Field, filled } from "./fields";
 
 /** How often a page loads what only a person changes. */
 export const SETTINGS_PAUSE_MS = 5000;

@@ -4,8 +4,8 @@ import { change, load, type Policy, path } from "../../api/workflows";
 import { count, duration } from "../../format";
 import { Action } from "../../parts/action";
 import { Card, Facts, Loaded } from "../../parts/basics";
+import { Field, filled, NumberField } from "../../parts/fields";
 import { usePoll } from "../../poll";
-import { Field, filled, NumberField } from "./fields";
 
 const OUTCOMES = [
   ["succeededSeconds", "Succeeded"],

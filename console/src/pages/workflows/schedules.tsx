@@ -4,8 +4,8 @@ import { change, load, path, type Schedule } from "../../api/workflows";
 import { duration } from "../../format";
 import { Action } from "../../parts/action";
 import { Badge, Card, Loaded } from "../../parts/basics";
+import { Choice, Field, filled, JsonField } from "../../parts/fields";
 import { usePoll } from "../../poll";
-import { Choice, Field, filled, JsonField } from "./fields";
 import { Deletion, Entries, type OfMachine, SETTINGS_PAUSE_MS, time } from "./parts";
 
 const OVERLAPS = { ALLOW: "starts another", SKIP: "skips its turn", REPLACE: "stops it and starts another" };

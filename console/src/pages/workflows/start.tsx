@@ -5,7 +5,7 @@ import type { User } from "../../api/user";
 import { batch, type Execution, grantName, qualifier, short } from "../../api/workflows";
 import { count } from "../../format";
 import { Action } from "../../parts/action";
-import { Field, filled, JsonField, NumberField } from "./fields";
+import { Field, filled, JsonField, NumberField } from "../../parts/fields";
 import { here } from "./parts";
 
 interface Props {

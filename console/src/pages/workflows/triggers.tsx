@@ -3,8 +3,8 @@
 import { change, load, path, type Trigger } from "../../api/workflows";
 import { Action } from "../../parts/action";
 import { Badge, Card, Loaded, Notice } from "../../parts/basics";
+import { Choice, Field, filled } from "../../parts/fields";
 import { usePoll } from "../../poll";
-import { Choice, Field, filled } from "./fields";
 import { Deletion, Entries, type OfMachine, SETTINGS_PAUSE_MS } from "./parts";
 
 const SOURCES = { prefix: "change of a key below a prefix", queueUrl: "message of a queue of SQS" };

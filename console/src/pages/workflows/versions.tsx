@@ -4,9 +4,9 @@ import type * as api from "../../api/schema";
 import { change, load, path, qualifier } from "../../api/workflows";
 import { Action } from "../../parts/action";
 import { Card, Loaded } from "../../parts/basics";
+import { Field, filled, NumberField } from "../../parts/fields";
 import { Pager, usePages } from "../../parts/pager";
 import { usePoll } from "../../poll";
-import { Field, filled, NumberField } from "./fields";
 import { Deletion, Entries, here, type OfMachine, SETTINGS_PAUSE_MS, time } from "./parts";
 
 /** Each alias takes a request of its own. */

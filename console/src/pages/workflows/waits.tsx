@@ -5,7 +5,7 @@ import type { User } from "../../api/user";
 import { change, type Execution, grantName, type Wait } from "../../api/workflows";
 import { Action } from "../../parts/action";
 import { Card } from "../../parts/basics";
-import { Field, filled, JsonField } from "./fields";
+import { Field, filled, JsonField } from "../../parts/fields";
 
 export function Waits({ user, execution }: { user: User; execution: Execution }) {
   const { waits = [], executionArn } = execution;

@@ -1,4 +1,4 @@
-// The fields of the dialogs about workflows, and how their values are read.
+// The fields of dialogs and forms, and how their values are read.
 
 /** A longer text is edited as it is, since the spaces could take it beyond what a node accepts. */
 const INDENTED_CHARS_MAX = 50_000;
@@ -11,11 +11,17 @@ interface Input {
   defaultValue?: string;
 }
 
-export function Field({ label, ...input }: Input & { pattern?: string }) {
+/** For a field whose value the page holds. A dialog reads its fields only when it is confirmed. */
+interface Controlled {
+  value?: string;
+  onInput?: (event: { currentTarget: { value: string } }) => void;
+}
+
+export function Field({ label, ...input }: Input & Controlled & { pattern?: string }) {
   return (
     <label>
       {label}
-      <input autocomplete="off" {...input} />
+      <input autocomplete="off" autocapitalize="off" spellcheck={false} {...input} />
     </label>
   );
 }
@@ -39,11 +45,11 @@ export function JsonField({ label, name, value = "" }: { label: string; name: st
 }
 
 /** `options` are pairs of a value and its text. */
-export function Choice({ label, name, options }: Input & { options: [string, string][] }) {
+export function Choice({ label, name, options, value, onInput }: Input & Controlled & { options: [string, string][] }) {
   return (
     <label>
       {label}
-      <select name={name}>
+      <select {...{ name, value, onInput }}>
         {options.map(([its, text]) => (
           <option key={its} value={its}>
             {text}
