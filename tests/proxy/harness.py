@@ -1,4 +1,4 @@
-"""What the tests and the benchmark of the proxy share: our proxy, HAProxy and nginx, an origin that records, and a client.
+"""What the tests and the benchmark of the proxy share: our proxy, HAProxy, nginx and Caddy, an origin that records, and a client.
 
     def test_a_request_reaches_the_target(binary):
         port = free_port()
@@ -34,7 +34,7 @@ from rig.programs import from_debian
 #: Shorter than the rig's, or one of the proxy's default timeouts of a minute could do what a test expects of something else.
 PATIENCE_S = 30
 DEBIAN_PACKAGES = {"dig": "bind9-dnsutils", "h2load": "nghttp2-client", "haproxy": "haproxy", "nginx": "nginx", "varnishtest": "varnish"}
-DEBIAN_PACKAGES |= {"pebble": "pebble", "pebble-challtestsrv": "pebble"}
+DEBIAN_PACKAGES |= {"caddy": "caddy", "pebble": "pebble", "pebble-challtestsrv": "pebble"}
 until = functools.partial(rig.until, patience_s=PATIENCE_S)
 
 
@@ -124,6 +124,17 @@ class Nginx(Server):
             f"events {{ worker_connections {connections_max}; }}\nhttp {{\naccess_log off; {folders}\n{text}\n}}\n"
         )
         self.start([command, "-p", self.home, "-e", "stderr", "-c", self.file], _ports_in(text, "listen"), **options)
+
+
+class Caddy(Server):
+    """Caddy with these site blocks, on loopback. It has no admin port, and asks no CA."""
+
+    def __init__(self, text: str, ports: Iterable[int]) -> None:
+        command = program("caddy")
+        super().__init__("Caddyfile")
+        self.write(f"{{\nadmin off\nauto_https off\ndefault_bind {HOST}\n}}\n{text}")
+        homes = [f"{name}={self.home}" for name in ("HOME", "XDG_DATA_HOME", "XDG_CONFIG_HOME")]
+        self.start(["env", *homes, command, "run", "--config", self.file], ports)
 
 
 def _ports_in(text: str, keys: str) -> list[int]:

@@ -1,6 +1,6 @@
-"""Runs a configuration of the migration page on loopback, and notes what a client and the targets see.
+"""Runs a file of `configurations`, or its import, on loopback, and notes what a client and the targets see.
 
-The page's addresses stand for ones on loopback: the target 10.0.0.N for 127.0.10.N, the office 192.168.0.0/16 for 127.168.0.0/16, the CDN
+The file's addresses stand for ones on loopback: the target 10.0.0.N for 127.0.10.N, the office 192.168.0.0/16 for 127.168.0.0/16, the CDN
 172.16.0.0/12 for 127.16.0.0/12, and each port for a free one.
 """
 
@@ -17,16 +17,14 @@ import ssl
 from collections.abc import Callable
 from pathlib import Path
 
-from manual.pages import fences
-from rig import HOST, ROOT, Authority, free_port, run
+from rig import HOST, Authority, free_port, run
 
-from .harness import PATIENCE_S, Haproxy, Nginx, Origin, Proxy, Request, Response, Server
+from .harness import PATIENCE_S, Caddy, Haproxy, Nginx, Origin, Proxy, Request, Response, Server
 
-PAGE = ROOT / "docs/migrate/haproxy-nginx.md"
-FILES = {found[1]: text for _, fence, text in fences(PAGE) if (found := re.search(r" file=(\S+)", fence))}
+FILES = {file.name: file.read_text() for file in sorted(Path(__file__).with_name("configurations").iterdir())}
 OFFICE, CDN = "127.168.0.5", "127.16.0.5"
 #: Of one connection, or of the moment, or the name of the program.
-INCIDENTAL = {"connection", "keep-alive", "transfer-encoding", "content-length", "date", "server"}
+INCIDENTAL = {"connection", "keep-alive", "transfer-encoding", "content-length", "date", "server", "alt-svc"}
 #: What Quorate tells every target. The page of directives says so. They are compared where the original sends them, too.
 ALWAYS_ADDED = {"x-forwarded-for", "x-forwarded-proto", "x-forwarded-host", "x-real-ip", "forwarded", "x-request-id"}
 #: Of a page that a proxy words by itself, like that of a 403.
@@ -84,7 +82,7 @@ class Scene:
         self.binary, self.folder = binary, folder
         self.ports: dict[int, int] = collections.defaultdict(free_port)
         self.ca = Authority(folder / "ca", "migration")
-        self.ca.issue("site")
+        self.ca.issue("site", hosts="DNS:example.com,DNS:*.example.com")
         self.tls = ssl.create_default_context(cafile=self.ca.cert())
         self.tls.check_hostname = False
         files = {
@@ -100,32 +98,43 @@ class Scene:
         self.running = contextlib.ExitStack()
         self.arrivals: list[Arrival] = []
         self.exchanges: list[Exchange] = []
-        self.file = ""
+        self.file, self.player = "", Scene.original
 
     def adapted(self, file: str) -> str:
         text = re.sub(r"\b10\.0\.0\.(\d+):(\d+)", lambda found: f"127.0.10.{found[1]}:{self.ports[int(found[2])]}", FILES[file])
-        text = re.sub(r'(listen |listen = ":|bind :)(\d+)', lambda found: f"{found[1].rstrip(':')}{HOST}:{self.ports[int(found[2])]}", text)
-        text = re.sub(r"(port |port = )(\d+)", lambda found: f"{found[1]}{self.ports[int(found[2])]}", text)
-        text = re.sub(rf'(?<=[ "])({self.names})\b', rf"{self.folder}/\1", text).replace(f"error_page 502 {self.folder}", "error_page 502 ")
+        text = re.sub(r"(listen |bind :)(\d+)", lambda found: f"{found[1].rstrip(':')}{HOST}:{self.ports[int(found[2])]}", text)
+        text = re.sub(r"(port |\.com:|^:)(\d+)", lambda found: f"{found[1]}{self.ports[int(found[2])]}", text, flags=re.MULTILINE)
+        text = re.sub(rf'(?<=[ "])({self.names})\b', rf"{self.folder}/\1", text)
         replaced = {"root .": f"root {self.folder}", "/run/": f"{self.folder}/", "192.168.": "127.168.", "172.16.": "127.16.", "inter 2s": "inter 300ms"}
-        for old, new in {**replaced, 'interval = "2s"': 'interval = "300ms"'}.items():
+        for old, new in replaced.items():
             text = text.replace(old, new)
-        return text
+        return HAPROXY_DEFAULTS + text if file.endswith(".cfg") else text
 
-    def play(self, file: str, story: Callable[[Scene], None]) -> list[Exchange]:
-        """What `story` observes with this configuration. The story starts its targets, and then calls `start`."""
-        self.file, self.exchanges = file, []
+    def play(self, file: str, story: Callable[[Scene], None], player: Callable[[Scene, str], Server]) -> list[Exchange]:
+        """What `story` observes when `player`, which is `original` or `imported`, has this file. The story starts its targets, and calls `start`."""
+        self.file, self.player, self.exchanges = file, player, []
         with self.running:
             story(self)
         return self.exchanges
 
     def start(self) -> Server:
-        text, kind = self.adapted(self.file), Path(self.file).suffix
-        server = Nginx(text) if kind == ".conf" else Haproxy(HAPROXY_DEFAULTS + text) if kind == ".cfg" else Proxy(self.binary, text)
-        return self.running.enter_context(server)
+        return self.running.enter_context(self.player(self, self.adapted(self.file)))
+
+    def original(self, text: str) -> Server:
+        if self.file.endswith(".caddy"):
+            return Caddy(text, map(int, re.findall(r"\.com:(\d+)", text)))
+        return Nginx(text) if self.file.endswith(".conf") else Haproxy(text)
+
+    def imported(self, text: str) -> Server:
+        """Our proxy with what `quorate proxy import` makes of the text, without an edit."""
+        options = f"{{\nauto_https off\ndefault_bind {HOST}\n}}\n" if self.file.endswith(".caddy") else ""
+        (self.folder / self.file).write_text(options + text)
+        toml = run("sh", "-c", '"$0" proxy import "$1" 2>/dev/null', self.binary, self.folder / self.file)
+        assert "# Warnings" not in toml, toml
+        return Proxy(self.binary, toml, ports=map(int, re.findall(rf"{HOST}:(\d+)", "".join(re.findall(r"^listen.*", toml, re.MULTILINE)))))
 
     def target(self, address: str, answer: Callable[[Request], Response] | None = None, name: str = "", tls: ssl.SSLContext | None = None) -> Origin:
-        """Starts the target that the page has at this address. Targets of one `name` are alike, so it is not compared which one was chosen."""
+        """Starts the target that the file has at this address. Targets of one `name` are alike, so it is not compared which one was chosen."""
         name = name or address
 
         def noted(request: Request) -> Response:
@@ -171,6 +180,9 @@ class Scene:
         for name, end in (("set-cookie", "="), ("www-authenticate", ",")):
             if name in headers:
                 headers[name] = [value.partition(end)[0] for value in headers[name]]
+        # nginx makes a redirect absolute, where Quorate leaves that to the client.
+        if "location" in headers and self.file.endswith(".conf"):
+            headers["location"] = [re.sub(rf"^https?://[^/]+:{self.ports[port]}", "", value) for value in headers["location"]]
         self.exchanges.append(dataclasses.replace(exchange, headers=headers, body=content))
         return exchange
 
