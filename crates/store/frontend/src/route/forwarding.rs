@@ -35,6 +35,18 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// For how long a member that declines is asked again, rather than one that is silent. It may be waking up, or electing a leader.
 const SILENT_SKIPPED_FOR: Duration = Duration::from_secs(4);
 
+impl Router {
+    /// A node that has just started does not know the keyspaces yet. Returns whether this had to wait.
+    pub(super) async fn until_keyspace_known(&self, request: &Request) -> bool {
+        let (began, mut has_waited) = (Instant::now(), false);
+        while self.number_for(request) == Err(Error::NoLeader) && began.elapsed() < DIAL_MAX {
+            has_waited = true;
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        has_waited
+    }
+}
+
 /// One request that is tried at one member of its keyspace after the other.
 pub(super) struct Forwarding<'f> {
     router: &'f Router,
@@ -82,11 +94,7 @@ impl<'f> Forwarding<'f> {
     }
 
     async fn try_all_members(&mut self) -> Result<Reply, Error> {
-        // A node that has just started does not know the keyspaces yet.
-        while self.router.number_for(&self.request) == Err(Error::NoLeader) && self.since.elapsed() < DIAL_MAX {
-            self.is_early = true;
-            tokio::time::sleep(RETRY_INTERVAL).await;
-        }
+        self.is_early |= self.router.until_keyspace_known(&self.request).await;
         loop {
             if let Some(reply) = self.try_other_members().await? {
                 return Ok(reply);

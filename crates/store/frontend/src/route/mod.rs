@@ -44,8 +44,12 @@ impl Router {
         // Otherwise one member takes all steps of a wait.
         let takes_steps = || call.forwarded_for.is_none() && Feature::RoutedRequests.is_on(self.topology.level());
         match request {
-            Request::Lock(request) if takes_steps() => Ok(Box::pin(queueing::lock(self, call, request)).await?),
+            Request::Lock(wanted) if takes_steps() => {
+                Box::pin(self.until_keyspace_known(request)).await;
+                Ok(Box::pin(queueing::lock(self, call, wanted)).await?)
+            }
             Request::Campaign { name, lease, value } if takes_steps() => {
+                Box::pin(self.until_keyspace_known(request)).await;
                 Ok(Box::pin(queueing::campaign(self, call, name, *lease, value)).await?)
             }
             _ => match self.local.answer(call, request).await {
