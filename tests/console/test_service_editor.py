@@ -74,7 +74,7 @@ def test_a_site_is_checked_while_it_is_typed_then_served_charted_and_deleted(ope
     fill(tab, Hosts=f"blog.test, www.blog.test, {HOST}")
     tab.do("Save")
     with load(port):
-        for title in ("Requests", "Errors", "p50 of the slowest target", "p99 of the slowest target"):
+        for title in ("Requests", "Errors", "Latency, p50", "Latency, p99"):
             expect(figure(title)).to_have_text(re.compile("[1-9]"))
         tab.audit()
 

@@ -65,6 +65,31 @@ def test_a_name_that_fails_is_left_out_of_the_certificate_until_it_works(binary,
             until("the problem is gone", lambda: not report(admin)["problem"])
 
 
+def test_a_name_that_is_left_out_keeps_its_earlier_certificate(binary, folder):
+    with Pebble() as pebble:
+        text = lambda *hosts: service("web", None, [], f"hosts = {json.dumps(hosts)}")
+        refusal = {"type": "urn:ietf:params:acme:error:rejectedIdentifier", "detail": 'Cannot issue for "b.test"', "status": 400}
+        with Proxy(binary, text("a.test", "b.test"), "--state", folder, *pebble.flags(), ports=[pebble.tls_port]) as proxy:
+            first = until("it has a certificate", lambda: has_certificate(pebble, "b.test"))
+            is_refused = lambda request: request.path == ORDER and "b.test" in str(payload(request))
+            pebble.intercept = lambda request: Response(400, json.dumps(refusal).encode()) if is_refused(request) else pebble.forward(request)
+            proxy.reconfigure(text("a.test", "b.test", "c.test"))
+            second = until("the new name has a certificate", lambda: has_certificate(pebble, "c.test"))
+            assert [has_certificate(pebble, name) for name in ("a.test", "b.test")] == [second, first]
+        with Proxy(binary, text("a.test", "b.test", "c.test"), "--state", folder, *pebble.flags(), ports=[pebble.tls_port]):
+            assert has_certificate(pebble, "b.test") == first
+
+
+def test_failed_orders_do_not_use_up_the_limit_of_their_domain(binary, folder):
+    with Pebble() as pebble:
+        pebble.lead("moved.x.test", NOWHERE)
+        moved, flags = service("moved", None, [], 'hosts = "moved.x.test"'), pebble.flags("orders_per_domain_max=2")
+        with Proxy(binary, moved, "--state", folder, *flags, ports=[pebble.tls_port]) as proxy:
+            proxy.says("has failed for moved.x.test", times=2)
+            proxy.reconfigure(moved + service("good", None, [], 'hosts = "good.x.test"'))
+            until("the other site has a certificate", lambda: has_certificate(pebble, "good.x.test"))
+
+
 def test_a_wildcard_is_proved_by_the_program_of_the_operator(binary, folder):
     with Pebble() as pebble:
         program, calls = folder / "dns", folder / "calls"

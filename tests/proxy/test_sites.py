@@ -14,7 +14,7 @@ import rig
 from rig import HOST, Authority, Cluster, free_port
 
 from .harness import PATIENCE_S, Origin, Proxy, Response, fetch, service, until
-from .layer4 import connect
+from .layer4 import connect, read_all
 from .test_services import Operator
 
 
@@ -39,8 +39,8 @@ def open_tls(port, name, context):
     return contextlib.closing(client)
 
 
-def ask(client, host):
-    client.request("GET", "/", headers={"Host": host})
+def ask(client, host, path="/"):
+    client.request("GET", path, headers={"Host": host})
     answer = client.getresponse()
     body = answer.read().decode()
     return body if answer.status == 200 else answer.status
@@ -154,6 +154,35 @@ def test_a_site_of_a_file_whose_certificate_is_missing_holds_up_no_other(binary,
         assert secure(port, "own.test", ca.stranger) == "own"
 
 
+def test_the_hosts_of_a_refused_site_with_guards_do_not_fall_to_a_service_without_them(binary, ca):
+    port = free_port()
+    text = service("rest", port, [], files(ca, "all") + 'rules.answer.body = "rest"') + site("b", "b.test", port, files(ca, "missing"))
+    with Proxy(binary, text + site("private", "private.test", port, files(ca, "all") + 'tls.client_ca = "missing.crt"')):
+        assert [secure(port, name, ca.stranger) for name in ("a.test", "b.test", "private.test")] == ["rest", "rest", "TLSV1_UNRECOGNIZED_NAME"]
+        assert secure(port, "a.test", ca.stranger, "private.test") == 421
+
+
+def test_neither_a_route_nor_a_mirror_leads_round_the_checks_of_a_site(binary, folder, ca):
+    port, others = free_port(), Authority(folder / "others", "others")
+    with Origin() as target, Origin() as open_mirror:
+        optional = f'hosts = "b.test"\n{files(ca, "all")}tls.client_ca = "{others.cert()}"\ntls.client_certificates = "optional"'
+        text = service("b", port, [target.address], optional) + service("closed", None, [target.address], 'rules.deny = ["127.0.0.0/8"]')
+        routes = '{ path = "/b", to = "b" }, { path = "/closed", rules.mirror.to = "closed" }, { rules.mirror.to = "open" }'
+        text += service("a", port, [open_mirror.address], f'hosts = "a.test"\n{files(ca, "all")}tls.client_ca = "{ca.cert()}"\nroutes = [{routes}]')
+        text += service("open", None, [open_mirror.address]) + service("through", free_port(), [], 'routes = [{ to = "closed" }]')
+        with Proxy(binary, text) as proxy, open_tls(port, "a.test", ca.client_context("ann")) as client:
+            assert [ask(client, "a.test", path) for path in ("/b", "/closed", "/")] == [403, "origin", "origin"]
+            until("the last one is copied", lambda: len(open_mirror.requests) == 3)
+            assert not target.requests and "mirror sends nothing" in proxy.said()
+
+
+def test_a_site_without_tls_has_its_own_timeouts_and_does_not_take_the_protocol_of_another_service(binary):
+    port = free_port()
+    with Proxy(binary, service("grpc", port, [], 'protocol = "http2"') + site("a", "a.test", port, 'timeouts.idle = "100ms"')), connect(port) as client:
+        client.sendall(b"GET / HTTP/1.1\r\nHost: a.test\r\n\r\n")
+        assert read_all(client).startswith(b"HTTP/1.1 200")
+
+
 @pytest.mark.parametrize(("text", "said"), [
     (site("a", "a.test", 1) + site("b", "A.test", 1), "proxy.toml:7: services.b.hosts: the site a already has a.test"),
     (site("a", "a.test", None), "set acme.accept_terms = true in [proxy]"),
@@ -183,6 +212,10 @@ def test_in_a_cluster_each_site_has_its_own_owner_and_fate(binary, folder):
             operator.attempt(f"service update bob {change}", bob)
             proxy.says(said)
             assert [plain(port, "ann.test"), plain(port, "bob.test")] == ["ann", "bob"]
+        operator.attempt("service update bob --hosts bob.test,ann.test --unset accept_proxy_protocol", bob)
+        proxy.kill()
+        proxy = operator.proxy(root, "--state", folder / "new")
+        assert plain(port, "ann.test") == "ann", "a proxy that knows nothing decides in the same way"
         operator.do("service update zoe --hosts ann.test,www.ann.test", root)
         assert plain(port, "www.ann.test") == "ann"
         assert "for ann.test,www.ann.test" in operator.do("service list", root)

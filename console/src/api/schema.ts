@@ -18,8 +18,9 @@ export type Acme = {
   accept_terms?: boolean;
   contact?: string;
   ca?: string;
-  challenge?: "http-01" | "tls-alpn-01";
+  challenge?: "http-01" | "tls-alpn-01" | "dns-01";
   external_account?: ExternalAccount;
+  profile?: string;
 };
 
 export type Activity = {
@@ -998,6 +999,7 @@ export type LiveService = {
   revision: Int | null;
   settings: Service | null;
   seconds: number;
+  figures: TrafficFigures;
   targets: Array<TargetLine>;
   queued: Int;
   refused: Int;
@@ -1108,6 +1110,11 @@ export type MemberReport = {
 
 export type MemberRow = {
   node: number;
+};
+
+export type MirrorRule = {
+  to: string;
+  percent?: number;
 };
 
 export type Mock = {
@@ -1540,6 +1547,7 @@ export type Route = {
   cookie_patterns?: Record<string, string>;
   query?: Record<string, string>;
   to?: string;
+  split?: Record<string, number>;
   rules?: Rules;
 };
 
@@ -1560,6 +1568,7 @@ export type Rules = {
   replace_in_response?: Array<Replacement>;
   error_pages?: Record<string, ErrorPage>;
   compress?: boolean | Compression;
+  mirror?: MirrorRule;
 };
 
 export type Sample = {
@@ -1624,7 +1633,9 @@ export type ServedReport = {
 };
 
 export type Service = {
+  hosts?: string | Array<string>;
   listen?: string | Array<string>;
+  listen_plain?: string | Array<string>;
   protocol?: "http" | "http2" | "tcp" | "udp";
   accept_proxy_protocol?: boolean;
   tls?: Tls;
@@ -1654,6 +1665,7 @@ export type Service = {
   retries?: Retries;
   retry_statuses?: Array<number>;
   timeouts?: Timeouts;
+  undecided?: Array<string>;
 };
 
 export type ServiceChanged = {
@@ -1689,6 +1701,7 @@ export type ServiceRow = {
 
 export type ServiceSummary = {
   name: string;
+  hosts: Array<string>;
   listen: Array<string>;
   protocol: string;
   routes: number;
@@ -1990,6 +2003,7 @@ export type TargetTls = {
   cert?: string;
   key?: string;
   server_name?: string;
+  unverified?: boolean;
 };
 
 export type TaskFailure = {
@@ -2035,6 +2049,7 @@ export type Tls = {
   certificates?: Array<Certificate>;
   acme?: Acme;
   client_ca?: string;
+  client_certificates?: "required" | "optional";
 };
 
 export type Token = {
@@ -2067,6 +2082,14 @@ export type TracedRequest = {
   call: string;
   time_us: number;
   took_us?: number;
+};
+
+export type TrafficFigures = {
+  requests: Int;
+  errors: Int;
+  requests_per_second: number;
+  p50_ms: number | null;
+  p99_ms: number | null;
 };
 
 export type Transaction = {

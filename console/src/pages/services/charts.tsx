@@ -1,6 +1,4 @@
 // Rate, errors and latency of a service over time. Nodes keep no past of these figures, so the page collects them while it is open.
-//
-// Percentiles of several targets cannot be added up, so latency is that of the slowest target.
 
 import { useEffect, useState } from "preact/hooks";
 import type { LiveService } from "../../api/services";
@@ -26,8 +24,8 @@ interface Sample {
 const CHARTS: [title: string, Tone, format: (amount: number) => string, keyof Sample][] = [
   ["Requests", "info", (rate) => `${rounded(rate)} /s`, "rate"],
   ["Errors", "error", percentage, "errorPercent"],
-  ["p50 of the slowest target", "info", latency, "p50Ms"],
-  ["p99 of the slowest target", "info", latency, "p99Ms"],
+  ["Latency, p50", "info", latency, "p50Ms"],
+  ["Latency, p99", "info", latency, "p99Ms"],
 ];
 
 export function Charts({ live }: { live?: LiveService }) {
@@ -69,14 +67,9 @@ export function Charts({ live }: { live?: LiveService }) {
 }
 
 /** A request that reached no target counts as an error. Without a report there is no sample, since the rate is unknown and not zero. */
-function sampleOf({ seconds, targets, refused, proxies }: LiveService): Sample | undefined {
+function sampleOf({ seconds, figures, refused, proxies }: LiveService): Sample | undefined {
   if (!seconds || !proxies.some((proxy) => proxy.serves)) return undefined;
-  const sum = (figure: "requests" | "errors") =>
-    targets.reduce((total, target) => total + Number(target[figure]), Number(refused));
-  const highest = (figure: "p50_ms" | "p99_ms") => {
-    const known = targets.flatMap((target) => target[figure] ?? []);
-    return known.length > 0 ? Math.max(...known) : undefined;
-  };
+  const sum = (figure: "requests" | "errors") => Number(figures[figure]) + Number(refused);
   const requests = sum("requests");
   const toMs = Date.now();
   return {
@@ -84,7 +77,7 @@ function sampleOf({ seconds, targets, refused, proxies }: LiveService): Sample |
     toMs,
     rate: requests / seconds,
     errorPercent: requests ? (100 * sum("errors")) / requests : undefined,
-    p50Ms: highest("p50_ms"),
-    p99Ms: highest("p99_ms"),
+    p50Ms: figures.p50_ms ?? undefined,
+    p99Ms: figures.p99_ms ?? undefined,
   };
 }

@@ -74,7 +74,10 @@ impl SharedAccount {
         settings: &Acme,
         record: &mut Record,
     ) -> Result<instant_acme::Account, Stop> {
-        let mut known = match record.account.clone().filter(|own| own.directory == authority.directory) {
+        // One service must not change the contact of all others.
+        let is_fitting =
+            |own: &Account| own.directory == authority.directory && (!own.is_shared || own.contact == settings.contact);
+        let mut known = match record.account.clone().filter(is_fitting) {
             Some(own) => own,
             None => self.open(authority, settings).await?,
         };
@@ -101,7 +104,7 @@ impl SharedAccount {
         let external = authority.external_account.as_ref();
         let (_, credentials) = authority.account().create(&wish, directory.clone(), external).await?;
         let credentials = serde_json::to_value(credentials).map_err(refusal)?;
-        let account = Account { directory, contact: settings.contact.clone(), credentials };
+        let account = Account { directory, contact: settings.contact.clone(), credentials, is_shared: true };
         record.account = Some(account.clone());
         write(&mut *turn, &record).await?;
         Ok(account)

@@ -1,7 +1,8 @@
 //! The records of a proxy without a cluster: one file for each service.
 //!
-//! A process keeps the lock on a record from its first order until it stops serving the service. So a successor waits for its
-//! predecessor, and two proxies that share a folder by mistake do not replace each other's certificate for ever.
+//! A process that replaces a certificate by one with other settings keeps the record's lock until it stops serving the service. So two
+//! proxies that share a folder by mistake do not replace each other's certificate for ever. Any other lock ends with its turn, since each
+//! takes a descriptor.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -107,7 +108,7 @@ impl Store for Folder {
     }
 
     fn place(&self, name: &str) -> Arc<dyn RecordStore> {
-        Arc::new(RecordFile { folder: self.clone(), name: name.to_owned(), lock: OnceLock::new() })
+        Arc::new(RecordFile { folder: self.clone(), name: name.to_owned(), claimed: OnceLock::new() })
     }
 }
 
@@ -134,7 +135,12 @@ fn list(folder: &Path) -> io::Result<BTreeMap<String, Stamp>> {
 struct RecordFile {
     folder: Folder,
     name: String,
-    lock: OnceLock<Arc<File>>,
+    claimed: OnceLock<Arc<File>>,
+}
+
+struct FileTurn<'a> {
+    file: &'a RecordFile,
+    lock: Arc<File>,
 }
 
 impl RecordFile {
@@ -156,10 +162,11 @@ impl RecordStore for RecordFile {
 
     fn lock(&self) -> BoxFuture<'_, Result<Box<dyn Turn + '_>, String>> {
         Box::pin(async move {
-            if self.lock.get().is_none() {
-                let _ = self.lock.set(Arc::new(lock(&self.path().with_extension("lock")).await?));
-            }
-            Ok(Box::new(self) as Box<dyn Turn>)
+            let lock = match self.claimed.get() {
+                Some(claimed) => Arc::clone(claimed),
+                None => Arc::new(lock(&self.path().with_extension("lock")).await?),
+            };
+            Ok(Box::new(FileTurn { file: self, lock }) as Box<dyn Turn>)
         })
     }
 
@@ -168,27 +175,31 @@ impl RecordStore for RecordFile {
     }
 }
 
-impl Turn for &RecordFile {
+impl Turn for FileTurn<'_> {
+    fn claim(&mut self) {
+        self.file.claimed.get_or_init(|| Arc::clone(&self.lock));
+    }
+
     fn read(&mut self) -> BoxFuture<'_, Result<Option<Vec<u8>>, String>> {
-        Box::pin(async move { read(&self.path()).await })
+        Box::pin(async move { read(&self.file.path()).await })
     }
 
     fn write(&mut self, record: Vec<u8>) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
-            let (path, lock) = (self.path(), self.lock.get().cloned());
+            let (path, lock) = (self.file.path(), Arc::clone(&self.lock));
             blocking(move || {
                 let _lock = lock; // a write goes on when its turn is dropped, and must end before the next turn begins
                 file::write_private(&path, record).map_err(|error| error.to_string())
             })
             .await?;
-            self.load().await;
+            self.file.load().await;
             Ok(())
         })
     }
 
     fn until_known(&mut self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
-            self.load().await;
+            self.file.load().await;
             Ok(())
         })
     }

@@ -77,13 +77,13 @@ impl Keeper {
     }
 
     async fn install_each(&self, goal: &Goal, mut known: watch::Receiver<Known>) -> Infallible {
-        let mut copied = self.read_copy().await;
-        let mut installed = None;
+        let mut copied = self.read_copy().await.unwrap_or_default();
+        let mut installed = Record::default();
         // Proxies of several clusters may share the folder, and the name of a service.
-        let is_wanted = |issued: &&Issued| !issued.wish.domains.is_disjoint(&self.settings.names());
-        if let Some(issued) = copied.as_ref().filter(is_wanted).filter(|_| self.live.identity().is_none()) {
-            self.install(issued).await;
-            installed = Some(issued.clone());
+        let is_wanted = |issued: &Issued| !issued.wish.domains.is_disjoint(&self.settings.names());
+        if copied.issued.as_ref().is_some_and(is_wanted) && self.live.identity().is_none() {
+            self.install(&copied).await;
+            installed = copied.clone();
         }
         if self.live.identity().is_some() {
             self.put_into_force().await; // the last keeper may have installed it after the settings were changed
@@ -100,13 +100,13 @@ impl Keeper {
                 }
                 Known::Read(record) => {
                     self.live.on_record(record, goal);
-                    if let Some(issued) = &record.issued {
-                        if installed.replace(issued.clone()).as_ref() != Some(issued) {
-                            self.install(issued).await;
-                        }
-                        if copied.as_ref() != Some(issued) && self.write_copy(issued).await {
-                            copied = Some(issued.clone());
-                        }
+                    let certificates = record.certificates();
+                    if record.issued.is_some() && installed != certificates {
+                        self.install(&certificates).await;
+                        installed = certificates.clone();
+                    }
+                    if record.issued.is_some() && copied != certificates && self.write_copy(&certificates).await {
+                        copied = certificates;
                     }
                 }
             }
@@ -117,10 +117,12 @@ impl Keeper {
         }
     }
 
-    async fn install(&self, issued: &Issued) {
-        let Ok(identity) = issued.identity() else { return }; // `Record::parse` has checked it
+    async fn install(&self, record: &Record) {
+        // `Record::parse` has checked them.
+        let identities = Vec::from_iter(record.issued.iter().chain(&record.earlier).flat_map(Issued::identity));
+        let Some(identity) = identities.first() else { return };
         let (names, expiry) = (identity.certificate().hosts.join(", "), identity.certificate().expiry());
-        self.live.write().identity = Some(identity);
+        self.live.write().identities = identities;
         self.put_into_force().await;
         tracing::info!("service {} uses the certificate for {}, valid until {expiry}", self.service, one_line(&names));
     }
@@ -130,17 +132,17 @@ impl Keeper {
         let _ = tokio::task::spawn_blocking(move || on_certificate()).await; // it fails only when the runtime shuts down
     }
 
-    async fn read_copy(&self) -> Option<Issued> {
+    async fn read_copy(&self) -> Option<Record> {
         let path = self.copy.as_ref()?;
         let read = folder::read(path).await;
         let record = read.and_then(|bytes| Record::parse(bytes.as_deref(), &path.display().to_string()));
-        record.inspect_err(|why| tracing::warn!("service {} has no copy: {why}", self.service)).ok()?.issued
+        record.inspect_err(|why| tracing::warn!("service {} has no copy: {why}", self.service)).ok()
     }
 
     /// The copy lacks the account and the order, which only a proxy with a turn needs. Returns whether it was written.
-    async fn write_copy(&self, issued: &Issued) -> bool {
+    async fn write_copy(&self, certificates: &Record) -> bool {
         let Some(path) = self.copy.clone() else { return false };
-        let bytes = Record { issued: Some(issued.clone()), ..Record::default() }.to_bytes();
+        let bytes = certificates.to_bytes();
         let written = blocking(move || file::write_private(&path, bytes).map_err(|error| error.to_string())).await;
         written
             .inspect_err(|why| tracing::warn!("service {} keeps no copy of its certificate: {why}", self.service))
@@ -219,7 +221,7 @@ impl Keeper {
             Err(Stop::Store(why)) => return Err(why),
             Err(Stop::Later(wait)) => {
                 tracing::info!("service {service} orders at {}: {}", quorate_tls::date(wait.until), wait.reason);
-                record.wait = Some(wait);
+                record.wait = Some(*wait);
                 return turn.write(record.to_bytes()).await.map(|()| false);
             }
             Err(Stop::Authority(setback, why)) => (setback, why),
@@ -233,7 +235,7 @@ impl Keeper {
             }
         };
         let (why, now) = (one_line(&why), now());
-        record.on_setback((&self.settings, plan), (setback, &why), authority.retry_after(), now);
+        record.on_setback((goal, plan), (setback, &why), authority.retry_after(), now);
         turn.write(record.to_bytes()).await?;
         self.on_failure(&why, Duration::from_secs(record.plan(goal, now).due_at.saturating_sub(now)));
         Ok(false)

@@ -22,7 +22,8 @@ pub struct LiveCertificate {
 
 #[derive(Default)]
 pub(crate) struct State {
-    pub identity: Option<Identity>,
+    /// The newest first.
+    pub identities: Vec<Identity>,
     is_ordering: bool,
     due_at: Option<u64>,
     /// Why the last attempt of any proxy has failed.
@@ -38,7 +39,12 @@ pub(crate) struct State {
 impl LiveCertificate {
     /// The certificate, once there is one.
     pub fn identity(&self) -> Option<Identity> {
-        self.read().identity.clone()
+        self.read().identities.first().cloned()
+    }
+
+    /// That certificate, and perhaps an earlier one with further names.
+    pub fn identities(&self) -> Vec<Identity> {
+        self.read().identities.clone()
     }
 
     /// Why the last attempt has failed, or why this proxy cannot use the record.
@@ -51,7 +57,7 @@ impl LiveCertificate {
     pub fn report(&self, settings: &Acme) -> CertificateReport {
         let problem = self.problem();
         let (state, now) = (self.read(), now());
-        let certificate = state.identity.as_ref().map(Identity::certificate);
+        let certificate = state.identities.first().map(Identity::certificate);
         let word = certificate.map_or("missing", |its| if its.not_after < now { "expired" } else { "valid" });
         CertificateReport {
             state: word.to_owned(),
@@ -68,7 +74,7 @@ impl LiveCertificate {
         let plan = record.plan(goal, now);
         let mut state = self.write();
         (state.is_ordering, state.due_at) = (record.order.is_some() && plan.due_at <= now, Some(plan.due_at));
-        state.failure = record.failure_with(&goal.settings).map(|failure| failure.reason.clone());
+        state.failure = record.failure_for(goal).map(|failure| failure.reason.clone());
         state.wait = record.wait_for(&plan.wish, goal).map(|wait| wait.reason.clone());
         (state.unreadable, state.hindrance) = (None, None);
     }

@@ -76,6 +76,9 @@ impl Attempt<'_, '_> {
     }
 
     async fn advance(&mut self) -> Result<(), Stop> {
+        if self.record.issued.as_ref().is_some_and(|issued| issued.wish != self.plan.wish) {
+            self.turn.claim();
+        }
         let mut stored = self.begin().await?;
         let known = self.record.account.clone();
         let account = self.account.log_in(self.authority, &self.goal.settings, self.record).await?;
@@ -134,9 +137,19 @@ impl Attempt<'_, '_> {
         // A CA counts neither limit for the same names again.
         let renewed = earlier.filter(|issued| issued.wish.domains == wish.domains);
         if renewed.is_none() && self.goal.limits != [None, None] {
-            let (limits, mut admitted) = (self.goal.limits, Ok(()));
-            self.account.update(&mut |shared| admitted = shared.pace.admit(&wish.domains, limits, now())).await?;
-            admitted.map_err(|(until, reason)| Stop::Later(Wait { until, reason, limits, wish: wish.clone() }))?;
+            let ([of_all, of_domain], mut admitted) = (self.goal.limits, Ok(()));
+            let counted = [of_all, of_domain.filter(|_| !self.record.is_counted)];
+            self.account.update(&mut |shared| admitted = shared.pace.admit(&wish.domains, counted, now())).await?;
+            if let Err((until, reason)) = admitted {
+                return Err(Stop::Later(Box::new(Wait {
+                    written_at: now(),
+                    until,
+                    reason,
+                    limits: self.goal.limits,
+                    wish: wish.clone(),
+                })));
+            }
+            self.record.is_counted = true;
         }
         let identifiers = Vec::from_iter(wish.domains.iter().cloned().map(Identifier::Dns));
         let request = || {
@@ -220,7 +233,10 @@ impl Attempt<'_, '_> {
             return Err(refusal(format!("the CA's certificate lacks {domain}")));
         }
         let record = &mut *self.record;
-        (record.issued, record.order, record.wait) = (Some(issued), None, None);
+        let left_out = &self.goal.settings.names() - &issued.wish.domains;
+        let mut before = [record.issued.replace(issued), record.earlier.take()].into_iter().flatten();
+        record.earlier = before.find(|old| !old.wish.domains.is_disjoint(&left_out));
+        (record.order, record.wait, record.is_counted) = (None, None, false);
         // This turn asks for advice next, so that no other proxy needs one for that.
         record.advice = Some(Advice { renew_at: None, ask_at: now() + advice::PAUSE_MIN_S });
         if !self.plan.is_partial {

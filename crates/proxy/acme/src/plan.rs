@@ -8,7 +8,7 @@
 //! | it has failed for some of the names                          | during that pause for the others, if they need one       |
 //! | the CA's limits allowed no order                             | not before the time that `pace` has given                |
 //!
-//! A name that fails for a while keeps its place in the certificate until a sixth of that one's life is left.
+//! A name that is left out keeps the earlier certificate that has it.
 //!
 //! Rejected: a certificate for each name. It would double the orders of every site with a `www`, and CAs limit those.
 
@@ -51,6 +51,14 @@ pub(crate) struct Plan {
     pub challenge: Option<Challenge>,
 }
 
+impl Goal {
+    /// Whether what was written at this time counts although it was written with other settings. While the proxies of a cluster get new
+    /// flags one by one, they must not answer each other's certificates, failures and waits with new orders.
+    fn is_older_than(&self, written_at: u64) -> bool {
+        self.since < written_at
+    }
+}
+
 impl Record {
     pub fn plan(&self, goal: &Goal, now: u64) -> Plan {
         // A later time is from a clock that was wrong.
@@ -60,19 +68,17 @@ impl Record {
             let due_at = self.needed_at(&wish, goal, now).max(believed(retry_at)).max(wait_until);
             Plan { due_at, wish, is_partial, challenge }
         };
-        let failure = self.failure_with(&goal.settings);
+        let failure = self.failure_for(goal);
         let whole = plan(Wish::of(&goal.settings), failure.map_or(0, |it| it.retry_at), false, self.challenge);
         let Some(rest) = failure.and_then(|failure| failure.rest.as_ref()) else { return whole };
         let wish = Wish { domains: &whole.wish.domains - &rest.without, ..whole.wish.clone() };
         let mut partial = plan(wish, rest.retry_at, true, rest.challenge);
-        let is_wider = |issued: &&Issued| {
-            let still_wanted = &issued.wish.domains & &whole.wish.domains;
-            issued.wish.directory == partial.wish.directory
-                && still_wanted.is_superset(&partial.wish.domains)
-                && issued.wish.domains != partial.wish.domains
-        };
-        if let Some(Issued { life: (start, end), .. }) = self.issued.as_ref().filter(is_wider) {
-            partial.due_at = partial.due_at.max(end - end.saturating_sub(*start) / 6);
+        // A certificate that has more names will do until it has to be renewed.
+        if let Some(wider) =
+            self.issued.as_ref().filter(|issued| issued.wish.domains.is_superset(&partial.wish.domains))
+        {
+            let with_its_names = Wish { domains: wider.wish.domains.clone(), ..partial.wish.clone() };
+            partial.due_at = partial.due_at.max(self.needed_at(&with_its_names, goal, now));
         }
         // An order that waits for the CA's limits keeps its place there.
         let is_first = self.wait_for(&partial.wish, goal).is_some() || partial.due_at.max(now) < whole.due_at;
@@ -89,19 +95,25 @@ impl Record {
     }
 
     pub fn wait_for(&self, wish: &Wish, goal: &Goal) -> Option<&Wait> {
-        self.wait.as_ref().filter(|wait| wait.wish == *wish && wait.limits == goal.limits)
+        self.wait.as_ref().filter(|wait| {
+            wait.wish == *wish && wait.limits == goal.limits
+                || wait.wish.domains == wish.domains && goal.is_older_than(wait.written_at)
+        })
     }
 
     /// The failures that count for these settings. An operator that has changed them need not wait.
-    pub fn failure_with(&self, settings: &Acme) -> Option<&Failure> {
-        self.failure.as_ref().filter(|failure| failure.settings == as_json(settings))
+    pub fn failure_for(&self, goal: &Goal) -> Option<&Failure> {
+        self.failure
+            .as_ref()
+            .filter(|failure| goal.is_older_than(failure.written_at) || failure.settings == as_json(&goal.settings))
     }
 
     fn needed_at(&self, wish: &Wish, goal: &Goal, now: u64) -> u64 {
-        // While the proxies of a cluster are given another CA one by one, those with the old one must not replace what the others get.
         let is_fitting = |issued: &&Issued| {
             issued.wish == *wish
-                || issued.wish.domains == wish.domains && (goal.since + 1..=now).contains(&issued.received_at)
+                || issued.wish.domains == wish.domains
+                    && issued.received_at <= now
+                    && goal.is_older_than(issued.received_at)
         };
         let Some(issued) = self.issued.as_ref().filter(is_fitting) else { return 0 };
         let (start, end) = issued.life;
@@ -117,12 +129,12 @@ impl Record {
     /// Notes that the attempt at `plan` has failed, after which the CA has asked to wait for `retry_after`.
     pub fn on_setback(
         &mut self,
-        (settings, plan): (&Acme, &Plan),
+        (goal, plan): (&Goal, &Plan),
         (setback, reason): (Setback, &str),
         retry_after: Duration,
         now: u64,
     ) {
-        let before = self.failure_with(settings).cloned();
+        let (settings, before) = (&goal.settings, self.failure_for(goal).cloned());
         let mut reason = reason.to_owned();
         let (mut refusals, mut outages) = before.as_ref().map_or((0, 0), |so| (so.refusals, so.outages));
         let tried = self.order.take_if(|_| !matches!(setback, Setback::Outage | Setback::Limit)).map(|it| it.challenge);
@@ -153,7 +165,8 @@ impl Record {
             _ => before.and_then(|before| before.rest).map(|rest| Rest { retry_at: pause_end, ..rest }),
         };
         self.wait = None;
-        self.failure = Some(Failure { settings: as_json(settings), refusals, outages, retry_at, reason, rest });
+        self.failure =
+            Some(Failure { settings: as_json(settings), written_at: now, refusals, outages, retry_at, reason, rest });
     }
 }
 
@@ -193,7 +206,7 @@ mod tests {
     fn fail(record: &mut Record, goal: &Goal, setback: Setback, now: u64) -> u64 {
         let now = record.plan(goal, now).due_at.max(now);
         let plan = record.plan(goal, now);
-        record.on_setback((&goal.settings, &plan), (setback, ""), Duration::ZERO, now);
+        record.on_setback((goal, &plan), (setback, ""), Duration::ZERO, now);
         now
     }
 
@@ -232,7 +245,7 @@ mod tests {
         let ((mut record, start), goal) = (certified(&["a.test"]), goal(&["a.test"]));
         let (usual, ahead) = (record.plan(&goal, start), start + 365 * DAY);
         record.issued.as_mut().expect("it has one").received_at = ahead;
-        record.on_setback((&goal.settings, &usual), (Setback::Outage, ""), Duration::ZERO, ahead);
+        record.on_setback((&goal, &usual), (Setback::Outage, ""), Duration::ZERO, ahead);
         assert_eq!(record.plan(&goal, ahead).due_at, ahead + 30 * DAY);
         assert_eq!(record.plan(&goal, start).due_at, usual.due_at);
     }
@@ -252,9 +265,10 @@ mod tests {
     fn the_pause_that_a_ca_asks_for_is_bounded_and_ends_with_the_settings() {
         let (mut record, own) = (Record::default(), goal(&["a.test"]));
         let plan = record.plan(&own, 1);
-        record.on_setback((&own.settings, &plan), (Setback::Outage, ""), Duration::MAX, 1);
+        record.on_setback((&own, &plan), (Setback::Outage, ""), Duration::MAX, 1);
         assert_eq!(record.plan(&own, 1).due_at, 1 + 7 * DAY);
         assert_eq!(record.plan(&goal(&["b.test"]), 1).due_at, 0);
+        assert_eq!(record.plan(&Goal { since: 0, ..goal(&["b.test"]) }, 1).due_at, 1 + 7 * DAY, "it was there before");
     }
 
     #[test]
@@ -272,12 +286,12 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_fails_at_a_renewal_keeps_its_certificate_until_a_sixth_is_left() {
-        let ((mut record, start), goal) = (certified(&["a.test", "b.test"]), goal(&["a.test", "b.test"]));
+    fn a_new_name_that_fails_causes_no_order_for_those_that_have_a_certificate() {
+        let ((mut record, start), goal) = (certified(&["a.test"]), goal(&["a.test", "b.test"]));
         let mut now = start;
         while !record.plan(&goal, now).is_partial {
             now = fail(&mut record, &goal, unproven("b.test"), now);
         }
-        assert_eq!(record.plan(&goal, now).due_at, start + 75 * DAY);
+        assert!((59 * DAY..65 * DAY).contains(&(now - start)));
     }
 }

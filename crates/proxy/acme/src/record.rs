@@ -21,6 +21,9 @@ const REASON_CHARS_MAX: usize = 600;
 pub(crate) struct Record {
     pub account: Option<Account>,
     pub issued: Option<Issued>,
+    /// An earlier certificate with names that `issued` had to leave out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub earlier: Option<Issued>,
     pub order: Option<Order>,
     pub failure: Option<Failure>,
     /// The challenge that the next order tries, unless the settings name one.
@@ -29,6 +32,9 @@ pub(crate) struct Record {
     pub advice: Option<Advice>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wait: Option<Wait>,
+    /// Whether the next certificate is counted for its domains. A CA counts certificates there, and not attempts.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_counted: bool,
 }
 
 /// The account at a CA.
@@ -38,6 +44,9 @@ pub(crate) struct Account {
     pub contact: Option<String>,
     /// Its URL and its key, as `instant-acme` writes them.
     pub credentials: Value,
+    /// Whether other services have it too.
+    #[serde(default)]
+    pub is_shared: bool,
 }
 
 /// What is ordered, and where.
@@ -72,6 +81,7 @@ pub(crate) struct Advice {
 /// The wait of an order for the CA's limits. It ends early if the order or the limits change.
 #[derive(Serialize, Deserialize, Clone, PartialEq)]
 pub(crate) struct Wait {
+    pub written_at: u64,
     pub until: u64,
     pub reason: String,
     pub wish: Wish,
@@ -104,6 +114,8 @@ pub(crate) struct Answer {
 pub(crate) struct Failure {
     /// As JSON, so that a release that lacks one of the settings can read the record.
     pub settings: Value,
+    #[serde(default)]
+    pub written_at: u64,
     pub refusals: u32,
     pub outages: u32,
     pub retry_at: u64,
@@ -171,7 +183,13 @@ impl Record {
         let damaged = || format!("{place} is damaged: restore it, or delete it to order another certificate");
         let mut record = bytes.map_or_else(|| Ok(Self::default()), serde_json::from_slice).map_err(|_| damaged())?;
         record.issued = record.issued.map(Issued::checked).transpose().map_err(|_| damaged())?;
+        record.earlier = record.earlier.map(Issued::checked).transpose().map_err(|_| damaged())?;
         Ok(record)
+    }
+
+    /// A record with only the certificates.
+    pub fn certificates(&self) -> Self {
+        Self { issued: self.issued.clone(), earlier: self.earlier.clone(), ..Self::default() }
     }
 
     pub fn to_bytes(&self) -> Vec<u8> {

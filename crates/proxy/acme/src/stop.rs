@@ -12,7 +12,7 @@ pub(crate) enum Stop {
     Store(String),
     Authority(Setback, String),
     /// The CA's limits allow no order now.
-    Later(Wait),
+    Later(Box<Wait>),
     BadNonce,
     /// The CA does not know the account any more.
     NoAccount(String),

@@ -40,6 +40,9 @@ pub trait Turn: Send {
     /// Replaces the record durably. It fails once another proxy may have a turn.
     fn write(&mut self, record: Vec<u8>) -> BoxFuture<'_, Result<(), String>>;
 
+    /// Says that this proxy replaces a certificate by one with other settings, which no proxy of another configuration may undo.
+    fn claim(&mut self) {}
+
     /// Waits until the proxies know what this turn read or wrote last.
     fn until_known(&mut self) -> BoxFuture<'_, Result<(), String>>;
 }

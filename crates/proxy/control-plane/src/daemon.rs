@@ -231,14 +231,14 @@ impl Updater<'_> {
 
     /// Gives the newest view to the proxy, and logs the problems that are new.
     async fn apply(&mut self) {
-        let ((catalog, unreadable), revisions, outage, is_from_state) = {
+        let ((catalog, unreadable), outage, is_from_state) = {
             let view = self.views.borrow_and_update();
-            (view.mirror.catalog(), fallback::revisions(&view.mirror), outage_of(&view), view.origin == Origin::Stored)
+            (view.mirror.catalog(), outage_of(&view), view.origin == Origin::Stored)
         };
         if std::mem::replace(&mut self.is_from_state, is_from_state) && !is_from_state {
             tracing::info!("the cluster has answered, and its services replace the stored ones");
         }
-        let revision = self.views.borrow().revision;
+        let (revision, revisions) = (self.views.borrow().revision, catalog.revisions.clone());
         let warnings = catalog.findings(Scope::Cluster).all();
         let mut earlier = self.fallbacks.borrow().clone();
         earlier.retain(|name, fallback| is_from_state || revisions.get(name) == Some(&fallback.refused_revision));
@@ -265,6 +265,7 @@ impl Updater<'_> {
     /// Puts `catalog` into force, and the `earlier` version of each missing service that is refused.
     async fn apply_or_keep(&self, mut catalog: Catalog, mut earlier: Fallbacks) -> Vec<Problem> {
         for (name, fallback) in &earlier {
+            catalog.revisions.remove(name); // it must not get a host now that it was refused before a restart
             catalog.services.entry(name.clone()).or_insert_with(|| fallback.service.clone()); // its settings cannot be read
         }
         let is_missing = |name: &String| !self.proxy.table().services.contains_key(name);

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use quorate_proxy::Table;
-use quorate_service_catalog::stored::Mirror;
 use quorate_service_catalog::{Problem, Service};
 use serde::{Deserialize, Serialize};
 
@@ -31,9 +30,4 @@ pub(crate) fn in_force<'p>(
         Some((name.clone(), Fallback { refused_revision, service }))
     };
     problems.filter_map(|problem| fallback(&problem.service)).collect()
-}
-
-/// The revision of each service's settings.
-pub(crate) fn revisions(mirror: &Mirror) -> BTreeMap<String, u64> {
-    mirror.revisions().map(|(name, revision)| (name.to_owned(), revision)).collect()
 }

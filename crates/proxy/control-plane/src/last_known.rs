@@ -2,7 +2,8 @@
 //!
 //! The file has a line with a checksum, and then the keys of the services as one JSON object. They are read like the cluster's own, so a
 //! setting of a later release costs one service, and not the file. Its name follows from the endpoints: proxies of one cluster write the
-//! same, and those of different clusters never read each other's. A [fallback](crate::fallback) has a key that the cluster does not use.
+//! same, and those of different clusters never read each other's. A [fallback](crate::fallback), and the revision of
+//! a service's settings, have keys that the cluster does not use.
 //!
 //! Rejected: storing who leads an election. That is true only for as long as a lease lasts.
 
@@ -34,6 +35,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// How the key of a fallback ends.
 const FALLBACK: &str = "fallback";
+/// How the key of a revision ends. It sorts before that of the settings.
+const REVISION: &str = "revision";
 
 /// The file of one cluster.
 #[derive(Clone)]
@@ -142,6 +145,7 @@ fn first_line(keys: &[u8]) -> String {
 
 fn encode(mirror: &Mirror, fallbacks: &Fallbacks) -> Vec<u8> {
     let mut keys = mirror.readable_keys();
+    keys.extend(mirror.revisions().map(|(name, revision)| (service_prefix(name) + REVISION, revision.to_string())));
     for (name, fallback) in fallbacks {
         keys.insert(
             service_prefix(name) + FALLBACK,
@@ -155,13 +159,14 @@ fn encode(mirror: &Mirror, fallbacks: &Fallbacks) -> Vec<u8> {
 fn decode(file: &[u8]) -> anyhow::Result<(Mirror, Fallbacks)> {
     let (line, keys) = file.split_at(file.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1));
     ensure!(line == first_line(keys).as_bytes(), "the file is damaged, or of a later release");
-    let (mut mirror, mut fallbacks) = (Mirror::default(), Fallbacks::new());
+    let (mut mirror, mut fallbacks, mut revision) = (Mirror::default(), Fallbacks::new(), 0);
     for (key, value) in serde_json::from_slice::<BTreeMap<String, String>>(keys)? {
         match key.strip_prefix(SERVICES_PREFIX).and_then(|rest| rest.split_once('/')) {
             Some((name, FALLBACK)) => {
                 fallbacks.extend(serde_json::from_str(&value).ok().map(|one| (name.to_owned(), one)))
             }
-            _ => mirror.put(key.as_bytes(), value.as_bytes(), 0, 0),
+            Some((_, REVISION)) => revision = value.parse().unwrap_or(0),
+            _ => mirror.put(key.as_bytes(), value.as_bytes(), revision, 0),
         }
     }
     Ok((mirror, fallbacks))

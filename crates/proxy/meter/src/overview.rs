@@ -27,6 +27,8 @@ pub struct Overview {
     pub settings: Option<Value>,
     /// How long was measured.
     pub seconds: f64,
+    /// What all its targets have answered.
+    pub figures: Figures,
     /// The targets that are stored, and those that a proxy still has.
     pub targets: Vec<TargetLine>,
     /// Requests that wait in queues now.
@@ -157,6 +159,12 @@ pub struct Figures {
 }
 
 impl Figures {
+    pub(crate) fn of_all(window: &Window) -> Self {
+        let mut counts = Counts::default();
+        window.groups.values().for_each(|group| counts.merge(group));
+        Self::of(Some(&counts), window.length)
+    }
+
     pub(crate) fn of(counts: Option<&Counts>, within: Duration) -> Self {
         let Some(Counts { requests, errors, latency, .. }) = counts else { return Self::default() };
         let [p50_ms, p99_ms] = [0.5, 0.99].map(|share| Some(latency.quantile(share)?.as_secs_f64() * 1e3));
@@ -184,6 +192,7 @@ impl Overview {
             revision: stored.map(|row| row.revision),
             settings: stored.map(|row| row.settings.clone()),
             seconds: window.length.as_secs_f64(),
+            figures: Figures::of_all(&window),
             targets: targets(meter, name, stored, &window),
             queued: sample.served(name).values().fold(0, |sum, served| sum.saturating_add(served.counters.queued)),
             refused: window.refused,

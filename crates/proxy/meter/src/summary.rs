@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_service_catalog::live::ServedReport;
-use quorate_service_catalog::report::{Counts, TargetReport, TargetState};
+use quorate_service_catalog::report::{TargetReport, TargetState};
 use quorate_service_catalog::stored::ServiceRow;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -56,8 +56,6 @@ impl Summary {
         for state in worst.into_values() {
             *states.entry(state).or_default() += 1;
         }
-        let mut counts = Counts::default();
-        window.groups.values().for_each(|group| counts.merge(group));
         let list = |key: &str| stored.settings[key].as_array().map(Vec::as_slice).unwrap_or_default();
         let texts = |key: &str| Vec::from_iter(list(key).iter().filter_map(Value::as_str).map(str::to_owned));
         let mut summary = Self {
@@ -69,7 +67,7 @@ impl Summary {
             groups: stored.settings["groups"].as_object().map_or(0, serde_json::Map::len),
             targets: stored.targets.len(),
             states,
-            figures: Figures::of(Some(&counts), window.length),
+            figures: Figures::of_all(&window),
             refused: window.refused,
             unavailable: served.values().any(|served| is_unavailable(served, window.refused)),
             trouble: None,

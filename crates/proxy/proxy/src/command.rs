@@ -140,7 +140,7 @@ impl Options {
             protocol: self.protocol.unwrap_or_default(),
             ..Service::default()
         };
-        Catalog { services: [(SERVICE_OF_FLAGS.to_owned(), service)].into() }
+        Catalog { services: [(SERVICE_OF_FLAGS.to_owned(), service)].into(), ..Catalog::default() }
     }
 }
 

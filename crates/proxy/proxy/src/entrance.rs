@@ -28,7 +28,8 @@ const NO_SITE: &str = "-";
 /// See the module.
 pub(crate) struct Entrance {
     pub layer: Layer,
-    sites: Hosts<Arc<Served>>,
+    /// `None` for a host that is closed.
+    sites: Hosts<Option<Arc<Served>>>,
     /// The service without hosts. Where there is none, one that serves nothing: a single site must not set the timeouts of all.
     pub default: Arc<Served>,
 }
@@ -63,10 +64,19 @@ impl Entrance {
 
     pub fn add(&mut self, served: &Arc<Served>) {
         for host in &served.service.hosts {
-            self.sites.insert(host, served.clone());
+            self.sites.insert(host, Some(served.clone()));
         }
         if !served.service.is_site() {
             self.default = served.clone();
+        }
+    }
+
+    /// Keeps the hosts of a site that cannot be served from a wildcard and from the service without hosts, which lack its guards.
+    pub fn close(&mut self, refused: &Service) {
+        for host in &refused.hosts {
+            if !self.sites.has(host) {
+                self.sites.insert(host, None);
+            }
         }
     }
 
@@ -76,7 +86,7 @@ impl Entrance {
 
     /// The service of a name without a port.
     pub fn find(&self, name: &[u8]) -> Option<&Arc<Served>> {
-        self.sites.find(name).or_else(|| Some(&self.default).filter(|default| *default.name != *NO_SITE))
+        self.sites.find(name).map_or_else(|| Some(&self.default).filter(|it| *it.name != *NO_SITE), Option::as_ref)
     }
 
     /// Who listens here, for the log.

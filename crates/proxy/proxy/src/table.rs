@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use quorate_acme::Challenges;
-use quorate_service_catalog::{Layer, Problem, Service};
+use quorate_service_catalog::{Layer, Problem, Protocol, Service};
 
 use crate::Client;
 use crate::backend::Backend;
@@ -64,6 +64,14 @@ impl Table {
             None if client.is_of_site => Err(Stray::Removed),
             _ => accepting.ok_or(Stray::Removed),
         }
+    }
+
+    /// Whether a client can only mean HTTP/2. Without TLS, the sites of a port must not depend on what another service there speaks.
+    pub(crate) fn speaks_only_http2(&self, client: &Client) -> bool {
+        let entrance = client.port.and_then(|port| self.ports.get(&port));
+        let is_undecided = client.layer == Layer::Plain && entrance.is_some_and(Entrance::has_sites);
+        !is_undecided
+            && self.accepting(client, entrance).is_some_and(|served| served.service.protocol == Protocol::Http2)
     }
 
     fn accepting<'a>(&'a self, client: &Client, entrance: Option<&'a Entrance>) -> Option<&'a Arc<Served>> {

@@ -17,6 +17,9 @@ pub const SERVICES_MAX: usize = 20_000;
 pub struct Catalog {
     /// The services. See [`check_name`] for the names.
     pub services: BTreeMap<String, Service>,
+    /// In a cluster, the revision of each service's settings. Of two that want one port or host and are not served yet, the older gets it.
+    #[serde(skip)]
+    pub revisions: BTreeMap<String, u64>,
 }
 
 impl Catalog {
@@ -38,7 +41,9 @@ impl Catalog {
         }
         // Checking compiles patterns, which would make each change as slow as a start.
         let is_checked = |name: &str, service: &Service| in_force(name) == Some(service);
-        for (at, (name, service)) in self.services.iter().enumerate() {
+        let mut by_age = Vec::from_iter(self.services.iter().enumerate());
+        by_age.sort_by_cached_key(|(_, (name, _))| self.revisions.get(*name).copied().unwrap_or(u64::MAX));
+        for (at, (name, service)) in by_age {
             let own = if at >= SERVICES_MAX {
                 vec![Problem::new(name, "", format!("there are more than {SERVICES_MAX} services: remove some"))]
             } else if is_checked(name, service) {

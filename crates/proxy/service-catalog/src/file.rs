@@ -56,7 +56,8 @@ impl File {
             let line = error.span().map(|span| line_at(text.as_bytes(), span.start));
             vec![FileError { line, message: error.message().replace(char::is_control, " ") }]
         })?;
-        let mut file = Self { settings: proxy, catalog: Catalog { services }, text: text.to_owned() };
+        let mut file =
+            Self { settings: proxy, catalog: Catalog { services, ..Catalog::default() }, text: text.to_owned() };
         let mut problems = [file.catalog.problems(), file.clashes_with_settings()].concat();
         if problems.is_empty() {
             problems = file.catalog.findings(Scope::of_file(&file.settings)).hazards;

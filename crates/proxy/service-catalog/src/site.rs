@@ -121,6 +121,15 @@ impl<T> Hosts<T> {
         };
     }
 
+    /// Whether one of a site's `hosts` has been given to any.
+    pub fn has(&self, host: &str) -> bool {
+        let host = host.to_ascii_lowercase();
+        match host.strip_prefix("*.") {
+            Some(parent) => self.below.contains_key(parent.as_bytes()),
+            None => self.exact.contains_key(host.as_bytes()),
+        }
+    }
+
     /// Whether there is no site.
     pub fn is_empty(&self) -> bool {
         self.exact.is_empty() && self.below.is_empty()

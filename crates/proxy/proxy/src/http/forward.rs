@@ -53,7 +53,7 @@ pub(super) async fn answer(
     let table = session.worker.table();
     let found =
         table.entry_of(&session.client, || route::without_port(headers::host_of(request))).map(|entry| &**entry);
-    let entry = found.ok();
+    let entry = found.ok().inspect(|entry| session.on_entry(entry));
     let normal =
         entry.filter(|entry| !entry.routes.is_empty()).and_then(|entry| in_normal_form(request, session, entry));
     let request = normal.as_deref().unwrap_or(request);

@@ -5,6 +5,8 @@
 //!
 //! Rejected: streaming a body to both targets. The slower one would set the pace of the client.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -25,10 +27,34 @@ use super::session::Session;
 use super::trail::Trail;
 use crate::{Served, Table};
 
-/// The most copies that one thread has under way.
-const COPIES_MAX: usize = 256;
+/// The most copies that one thread has under way to one service, and to all.
+const COPIES_PER_SERVICE_MAX: usize = 128;
+const COPIES_MAX: usize = 1024;
 /// A request with a larger body is not copied.
 const BODY_BYTES_MAX: usize = 1 << 20;
+
+/// The copies of one thread, by their service.
+#[derive(Default)]
+pub(super) struct UnderWay(RefCell<BTreeMap<Arc<str>, usize>>);
+
+impl UnderWay {
+    /// Counts one more, if there is room.
+    fn begin(&self, service: &Arc<str>) -> bool {
+        let mut counts = self.0.borrow_mut();
+        let has_room =
+            counts.get(service) < Some(&COPIES_PER_SERVICE_MAX) && counts.values().sum::<usize>() < COPIES_MAX;
+        if has_room {
+            *counts.entry(service.clone()).or_default() += 1;
+        }
+        has_room
+    }
+
+    fn end(&self, service: &Arc<str>) {
+        let mut counts = self.0.borrow_mut();
+        counts.entry(service.clone()).and_modify(|count| *count -= 1);
+        counts.retain(|_, count| *count > 0);
+    }
+}
 
 /// The head of a request as its target gets it.
 pub(super) struct Duplicate {
@@ -49,7 +75,11 @@ pub(super) fn begin(
     if rule.percent.is_some_and(|percent| rand::random_range(0..100) >= percent) || head.upgrade().is_some() {
         return None;
     }
-    let to = table.services.get(&rule.to).filter(|served| served.service.protocol.is_http())?.clone();
+    let to = table
+        .services
+        .get(&rule.to)
+        .filter(|served| served.service.protocol.is_http() && !served.service.has_guards())?
+        .clone();
     let (mut request, ()) = http::Request::new(()).into_parts();
     (request.method, request.version) = (head.request.method.clone(), head.request.version);
     request.uri = head.path_and_query().concat().parse().ok()?;
@@ -73,10 +103,12 @@ impl Duplicate {
     pub fn send(self, body: &RequestBody) {
         let Self { request, added, to, original } = self;
         let (worker, client) = (original.worker.clone(), &original.client);
-        let Some(body) = body.take_copy().filter(|_| worker.http.mirrored.get() < COPIES_MAX) else { return };
+        let Some(body) = body.take_copy() else { return };
         let Some(client) = worker.admit(client.service.clone(), client.peer, client.local) else { return };
         let session = Session::of(client, worker.clone(), original.is_tls, None);
-        worker.http.mirrored.update(|count| count + 1);
+        if !worker.http.mirrored.begin(&to.name) {
+            return;
+        }
         spawn_local(async move {
             let mut head = Outgoing::new(&request, &session, None);
             // A trusted proxy's fields are among those that the original has kept.
@@ -100,7 +132,7 @@ impl Duplicate {
                 }
                 Err(refusal) => to.responses.count(refusal.status),
             }
-            worker.http.mirrored.update(|count| count - 1);
+            worker.http.mirrored.end(&to.name);
         });
     }
 }

@@ -61,7 +61,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_service_catalog::Protocol;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use self::frames::Opening;
@@ -90,8 +89,7 @@ const LINGER_MAX: Duration = Duration::from_secs(2);
 pub struct Shared {
     pool: Rc<target::Pool>,
     idle: idle::List,
-    /// The copies of requests that are under way.
-    mirrored: std::cell::Cell<usize>,
+    mirrored: mirror::UnderWay,
 }
 
 /// Serves a client until its connection ends.
@@ -147,8 +145,7 @@ async fn serve_until_idle(stream: &mut Stream, session: &Rc<Session>, phase: Pha
 
 /// Finds out which version the client speaks. What had to be read for that is left in `input`.
 async fn open(stream: &mut Stream, session: &Session, input: &mut Bytes) -> Opening {
-    let protocol = session.worker.table().service_of(&session.client).map(|served| served.service.protocol);
-    if protocol == Some(Protocol::Http2) || stream.alpn() == Some(b"h2") {
+    if session.worker.table().speaks_only_http2(&session.client) || stream.alpn() == Some(b"h2") {
         return Opening::Http2;
     }
     if stream.is_tls() {

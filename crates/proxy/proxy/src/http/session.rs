@@ -1,6 +1,6 @@
 //! What the requests of one client connection have in common.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::target::Slot;
 use crate::backend::LiveTarget;
 use crate::failures::Failed;
 use crate::transport::Dialer;
-use crate::{Client, Worker};
+use crate::{Client, Served, Worker};
 
 /// A client's connection. It counts against the listener's limit until its last request is gone.
 pub(super) struct Session {
@@ -26,6 +26,8 @@ pub(super) struct Session {
     pub certificate: Option<Box<Certificate>>,
     /// Whether its latest request waits for a place at a target.
     pub is_queued: Cell<bool>,
+    /// The site of its latest request, unless that has accepted the connection.
+    site: RefCell<Option<Arc<str>>>,
     owns_connections: Cell<bool>,
     /// The client that the owned connections name, if it is behind a trusted proxy.
     named_client: Cell<Option<Box<SocketAddr>>>,
@@ -49,6 +51,7 @@ impl Session {
             address,
             is_tls,
             certificate,
+            site: RefCell::new(None),
             named_client: Cell::new(None),
             is_queued: Cell::new(false),
             owns_connections: Cell::new(false),
@@ -60,10 +63,19 @@ impl Session {
         if self.is_tls { "https" } else { "http" }
     }
 
-    /// The current timeouts of the service that the client connected to.
+    /// The current timeouts of the service that its latest request came to, or else the client.
     pub fn timeouts(&self) -> Timeouts {
         let table = self.worker.table();
-        table.service_of(&self.client).map(|served| served.service.timeouts).unwrap_or_default()
+        let of_request = self.site.borrow().as_ref().and_then(|site| table.services.get(&**site));
+        of_request.or_else(|| table.service_of(&self.client)).map(|served| served.service.timeouts).unwrap_or_default()
+    }
+
+    /// Notes the service that a request has come to.
+    pub fn on_entry(&self, entry: &Served) {
+        let other_site = Some(&entry.name).filter(|name| entry.service.is_site() && **name != self.client.service);
+        if self.site.borrow().as_ref() != other_site {
+            self.site.replace(other_site.cloned());
+        }
     }
 
     pub fn begin_request(self: &Rc<Self>) -> InFlight {

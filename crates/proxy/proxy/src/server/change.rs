@@ -20,13 +20,21 @@ pub(super) struct Change {
     changed: BTreeMap<String, Draft>,
     /// Those that the process has, and those that were opened for the change.
     sockets: Sockets,
+    /// The refused versions of sites that have guards.
+    closed: Vec<Service>,
 }
 
 impl Change {
     /// `held` has the sockets that this process has, and `reserved` those that no service may have.
     pub(super) fn prepare(catalog: Catalog, table: &Table, held: &Sockets, reserved: &Sockets) -> Self {
         let problems = catalog.problems_after(|name| table.services.get(name).map(|served| &served.service));
-        let mut change = Self { problems, kept: BTreeMap::new(), changed: BTreeMap::new(), sockets: held.clone() };
+        let mut change = Self {
+            problems,
+            kept: BTreeMap::new(),
+            changed: BTreeMap::new(),
+            sockets: held.clone(),
+            closed: Vec::new(),
+        };
         let invalid = change.refused();
         for (name, service) in &catalog.services {
             let name = name.clone();
@@ -63,6 +71,8 @@ impl Change {
         }
         for name in change.refused() {
             change.guard(&name, &catalog, table);
+            let refused = catalog.services.get(&name).filter(|service| service.is_site() && service.has_guards());
+            change.closed.extend(refused.cloned());
         }
         change
     }
@@ -117,12 +127,17 @@ impl Change {
 
     /// The new table, and the sockets of its ports.
     pub(super) fn commit(self, table: &Table, challenges: Arc<Challenges>) -> (Table, Sockets) {
-        let Self { problems, kept: mut services, changed, mut sockets } = self;
+        let Self { problems, kept: mut services, changed, mut sockets, closed } = self;
         for (name, draft) in changed {
             let served = draft.commit(&name, table.services.get(&name).map(Arc::as_ref));
             services.insert(name, Arc::new(served));
         }
-        let table = Table::new(services, problems, challenges);
+        let mut table = Table::new(services, problems, challenges);
+        for (port, refused) in closed.iter().flat_map(|refused| Port::of(refused).map(move |port| (port, refused))) {
+            if let Some(entrance) = table.ports.get_mut(&port).filter(|it| it.default.service.protocol.is_http()) {
+                entrance.close(refused);
+            }
+        }
         sockets.retain(|port, _| table.ports.contains_key(port));
         (table, sockets)
     }

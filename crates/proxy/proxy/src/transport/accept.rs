@@ -144,7 +144,7 @@ impl Acceptor {
         let pairs = tls.certificates.iter().map(|files| (files.cert.as_ref(), files.key.as_ref()));
         let credentials =
             Credentials::new(pairs, tls.client_ca.as_ref().map(AsRef::as_ref), move |identities, trust| {
-                let ordered = ordered.as_deref().and_then(LiveCertificate::identity);
+                let ordered = ordered.as_deref().map(LiveCertificate::identities).unwrap_or_default();
                 let identities = Vec::from_iter(identities.iter().cloned().chain(ordered));
                 let Some(first) = identities.first() else { return Ok(None) };
                 let clients = trust.map_or(Clients::Any, trusted);

@@ -29,12 +29,21 @@ impl Service {
         self.tls.as_ref().filter(|tls| tls.client_certificates == ClientCertificates::Required)?.client_ca.as_deref()
     }
 
+    /// Whether it keeps anybody from its targets, or would if its guards were translated.
+    pub fn has_guards(&self) -> bool {
+        let mut all_rules = self.routes.iter().map(|route| &route.rules).chain([&self.rules]);
+        self.client_ca().is_some() || !self.undecided.is_empty() || all_rules.any(restricts)
+    }
+
     /// Whether the clients of another service, `entry`, may reach the targets of this one, which is called `name`.
     ///
     /// # Errors
     /// What they would get round.
     pub fn admits_from(&self, name: &str, entry: &Self) -> Result<(), Bypass> {
-        if self.client_ca().is_some_and(|own| entry.client_ca() != Some(own)) {
+        // An optional certificate from another authority would be passed on as a trusted one.
+        let [own_ca, entry_ca] = [self, entry].map(|service| service.tls.as_ref()?.client_ca.as_ref());
+        let has_other_ca = own_ca.zip(entry_ca).is_some_and(|(own, other)| own != other);
+        if has_other_ca || self.client_ca().is_some_and(|own| entry.client_ca() != Some(own)) {
             return Err(Bypass::ClientCertificate);
         }
         let guards_targets =
@@ -61,6 +70,11 @@ pub(crate) fn check_shadows(routes: &[Route]) -> Result<(), String> {
 pub(super) fn of_service(name: &str, service: &Service, catalog: &Catalog, scope: Scope, notes: &mut Notes<'_>) {
     if !service.has_port() {
         return; // none of its routes is followed, which has a warning of its own
+    }
+    for (_, to) in service.asked().filter(|(rule, _)| *rule == "mirror") {
+        if catalog.services.get(to).is_some_and(Service::has_guards) {
+            notes.warn("rules", format!("mirror sends nothing, since {to} has guards: name a service without any"));
+        }
     }
     let beginnings = Vec::from_iter(service.routes.iter().map(|route| Beginnings::of(route.pattern.as_deref()?)));
     for (at, route) in service.routes.iter().enumerate() {

@@ -89,7 +89,7 @@ pub struct Rules {
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "a table like { to = \"next\", percent = 10 }")]
 pub struct MirrorRule {
-    /// The service whose targets get the copies. Its rules and routes do not apply.
+    /// The service whose targets get the copies. Its rules and routes do not apply, so it gets none if it has guards.
     pub to: String,
     /// How many of 100 requests are copied. Default: all.
     #[serde(default, skip_serializing_if = "is_default")]

@@ -306,6 +306,7 @@ impl Mirror {
             catalog.services.extend(service.map(|service| (name.clone(), service)));
             problems.extend(own);
         }
+        catalog.revisions.extend(self.revisions().map(|(name, revision)| (name.to_owned(), revision)));
         if let Some(name) = &self.left_out {
             let limits = format!(
                 "{SERVICES_MAX} services with {} MiB of settings, {TARGETS_MAX} targets each, {ALL_TARGETS_MAX} in all",

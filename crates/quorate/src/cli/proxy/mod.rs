@@ -1,6 +1,7 @@
 //! The commands of the proxy. Here are the flags of `quorate proxy`; with a cluster, `quorate_control_plane` runs it.
 
 mod explain;
+mod import;
 mod overview;
 mod proxies;
 mod register;
@@ -46,6 +47,8 @@ A proxy that has died stays in the list for 10 s. One that runs from flags or a 
     List,
     /// Say which site, route, rules and targets a request would get. Nothing is sent.
     Explain(Box<explain::ExplainArgs>),
+    /// Translate a configuration of nginx, HAProxy or Caddy.
+    Import(import::ImportArgs),
 }
 
 /// Runs one of them.
@@ -53,6 +56,7 @@ pub async fn command(remote: &Remote, command: ProxyCommand) -> anyhow::Result<(
     match command {
         ProxyCommand::List => proxies::list(remote).await,
         ProxyCommand::Explain(args) => explain::run(remote, &args).await,
+        ProxyCommand::Import(args) => import::run(&args, remote),
     }
 }
 
