@@ -1,5 +1,7 @@
 //! What is known of the requests of one route: the tests that they pass, and those of the routes before it, which they fail.
 
+use std::collections::BTreeSet;
+
 use crate::condition::{Case, PathTest, Shape, Test, covers};
 use crate::text::{self, Pairs, escape, quote};
 
@@ -18,7 +20,10 @@ pub(crate) struct Facts {
     /// The hosts of the site, if it has any.
     pub(crate) hosts: Vec<String>,
     pub(crate) passed: Vec<Test>,
+    /// The failed tests on paths and fields.
     pub(crate) failed: Vec<Test>,
+    /// The hosts and methods of the other failed tests, each after its key. A frontend may have hundreds.
+    pub(crate) excluded: BTreeSet<String>,
 }
 
 impl Facts {
@@ -26,7 +31,7 @@ impl Facts {
     pub(crate) fn decide(&self, test: &Test) -> Option<bool> {
         match test {
             Test::Among(key, list) => {
-                let is_left = |entry: &&String| !lists(&self.failed, key).any(|failed| covers(failed, entry));
+                let is_left = |entry: &&String| !self.excludes(key, entry);
                 let known = self.list(key);
                 if !known.is_empty() && known.iter().filter(is_left).all(|entry| covers(list, entry)) {
                     return Some(true);
@@ -49,6 +54,19 @@ impl Facts {
         let mut facts = self.clone();
         facts.passed.push(test.clone());
         facts
+    }
+
+    pub(crate) fn fail(&mut self, test: Test) {
+        match test {
+            Test::Among(key, list) => self.excluded.extend(list.iter().map(|entry| format!("{key} {entry}"))),
+            other => self.failed.push(other),
+        }
+    }
+
+    /// Whether a failed test has this host or method, or a wildcard for it.
+    fn excludes(&self, key: &str, entry: &str) -> bool {
+        let mut wildcards = entry.match_indices('.').map(|(at, _)| [key, " *", &entry[at..]].concat());
+        self.excluded.contains(&[key, " ", entry].concat()) || wildcards.any(|it| self.excluded.contains(&it))
     }
 
     /// The hosts or methods that the requests can have. Empty stands for all.

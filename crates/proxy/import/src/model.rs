@@ -327,6 +327,9 @@ impl Model {
 impl Pool {
     /// Adds a target with further keys. An address that is there already is left out.
     pub(crate) fn add(&mut self, address: &str, mut more: Pairs) -> Result<(), String> {
+        if address.contains('@') && !address.starts_with("unix:") {
+            return Err("the address of a target has no @".to_owned()); // and the note quotes no password
+        }
         quorate_service_catalog::check_target_address(address)?;
         let address = ("address".to_owned(), quote(address));
         if self.targets.iter().any(|target| target[0] == address) {

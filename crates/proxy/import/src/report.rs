@@ -13,7 +13,7 @@ use crate::text::printable;
 const WHY_LENGTH_MAX: usize = 240;
 /// A directive that no reader knows is taken for a guard if its name has one of these.
 const OF_GUARDS: &str = "auth access allow deny lua perl js_ secur limit valid verify waf block jwt oidc crl ban protect \
-    rule reject sec captcha";
+    rule reject sec captcha ssl_ocsp shib testcookie clear_input";
 
 /// What became of a directive.
 #[derive(Serialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -36,7 +36,7 @@ pub struct Note {
     pub file: String,
     /// Its line, counted from 1.
     pub line: usize,
-    /// Its first two words.
+    /// Its first two words, or only its name if the second may be a secret.
     pub directive: String,
     /// The reason, or what to do instead. It may be empty.
     pub why: String,

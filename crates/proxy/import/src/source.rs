@@ -15,6 +15,8 @@ const INCLUDES_MAX: usize = 10_000;
 pub(crate) const DEPTH_MAX: usize = 16;
 /// How much of a directive a note quotes.
 const QUOTED_LENGTH_MAX: usize = 60;
+/// A note quotes only the name of a directive that has one of these in its name.
+const OF_SECRETS: &str = "secret token key passw passphrase credential";
 
 /// What a configuration can refer to.
 pub trait Surroundings {
@@ -122,7 +124,13 @@ pub(crate) struct Directive {
 
 impl Directive {
     pub(crate) fn new(words: Vec<String>, file: &Path, line: usize) -> Self {
-        let beginning = String::from_iter(words[..words.len().min(2)].join(" ").chars().take(QUOTED_LENGTH_MAX));
+        let is_secret = |name: &str| OF_SECRETS.split(' ').any(|part| name.to_ascii_lowercase().contains(part));
+        let has_password = |url: &str| url.contains("://") && url.contains('@');
+        let quoted = match &words[..] {
+            [name, argument, ..] if !is_secret(name) && !has_password(argument) => 2,
+            _ => words.len().min(1),
+        };
+        let beginning = String::from_iter(words[..quoted].join(" ").chars().take(QUOTED_LENGTH_MAX));
         let origin = Origin { file: printable(&file.to_string_lossy()), line, beginning };
         Self { words, origin: Rc::new(origin), ..Self::default() }
     }

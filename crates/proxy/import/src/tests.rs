@@ -76,6 +76,9 @@ fn a_guard_that_cannot_be_translated_keeps_the_result_from_loading() {
         "auth_request /$tenant;",
         "satisfy any; allow 10.0.0.0/8; deny all; auth_basic a; auth_basic_user_file users;",
         "modsecurity on;",
+        "include snippets/modules/guards.conf;",
+        "shib_request /authorizer;",
+        "ssl_ocsp on;",
     ];
     let of_haproxy = [
         "http-request deny if { src -f missing.lst }",
@@ -86,10 +89,13 @@ fn a_guard_that_cannot_be_translated_keeps_the_result_from_loading() {
         "use_backend b if { src 10.0.0.0/8 }",
         "tcp-request connection reject if { src_conn_cur gt 10 }",
         "reqdeny ^Evil",
+        "http-request deny if { ssl_fc_sni -m found }",
+        "http-request set-src hdr(x-client)\ntcp-request connection reject unless { src 10.0.0.0/8 }",
         "tcp-request content reject unless { req.ssl_hello_type 1 }",
         "bind :443 ssl crt a.pem ca-file ca.pem verify required crl-file a.crl",
     ];
-    let of_caddy = ["authorize with policy", "import missing", "respond @unknown 403", "basicauth {\nann plain\n}"];
+    let of_caddy =
+        ["authorize with policy", "login", "import missing", "respond @unknown 403", "basicauth {\nann plain\n}"];
     for text in [&of_nginx.map(nginx)[..], &of_haproxy.map(haproxy), &of_caddy.map(caddy)].concat() {
         let import = translated(&text);
         assert!(
@@ -118,6 +124,86 @@ fn a_header_whose_value_is_not_translated_cannot_be_forged() {
 }
 
 #[test]
+fn each_header_with_the_name_of_the_user_is_overwritten() {
+    let headers = "proxy_set_header X-User $remote_user; proxy_set_header Remote-User $remote_user;";
+    let import = translated(&nginx(&format!("auth_basic a; auth_basic_user_file users; {headers}")));
+    assert_has(&import, &["user_header = \"X-User\"", "Remote-User = \"{header:x-user}\""]);
+}
+
+#[test]
+fn deny_holds_where_satisfy_any_has_no_login() {
+    let import = translated(&nginx("satisfy any; allow 10.0.0.0/8; deny all; auth_basic off;"));
+    assert_has(&import, &["rules.allow = [\"10.0.0.0/8\"]"]);
+}
+
+#[test]
+fn a_condition_does_not_see_a_later_set() {
+    let guard = |ip| format!("set $out 0; if ($remote_addr = {ip}) {{ set $out 1; }} if ($out) {{ return 403; }}");
+    assert_has(&translated(&nginx(&(guard("10.0.0.1") + &guard("10.0.0.3")))), &["[\"10.0.0.1\", \"10.0.0.3\"]"]);
+}
+
+#[test]
+fn a_guard_is_undecided_if_more_clients_could_forge_their_address() {
+    let server = |guard| {
+        translated(&format!(
+            "server {{ listen 80 proxy_protocol; set_real_ip_from 10.0.0.1; real_ip_header proxy_protocol;
+            location / {{ {guard} proxy_pass http://app; }} }}"
+        ))
+    };
+    assert_eq!(server("deny 192.0.2.1;").count(Verdict::Undecided), 1);
+    assert_eq!(server("").count(Verdict::NotSupported), 1);
+}
+
+#[test]
+fn defaults_inherit_the_guards_of_other_defaults() {
+    let import = translated(
+        "defaults a\nmode http\nhttp-request deny if { src 10.0.0.1 }\ndefaults b from a\n\
+        listen one from a\nbind :1\nserver s one:80\nlisten two from b\nbind :2\nserver s two:80",
+    );
+    assert_eq!(import.toml.matches("rules.deny = [\"10.0.0.1\"]").count(), 2, "{}", import.toml);
+}
+
+#[test]
+fn usual_lines_of_haproxy_keep_nobody_out() {
+    let global = "global\nhttpclient.ssl.verify none\nno strict-limits\nlimited-quic\n";
+    let import = translated(&(global.to_owned() + &haproxy("http-request deny unless { hdr(host) -m found }")));
+    assert_has(&import, &["targets = [\"app:80\"]"]);
+    assert_eq!(import.count(Verdict::Undecided), 0);
+}
+
+#[test]
+fn no_line_of_a_caddyfile_vanishes() {
+    let options = "{\nservers {\nlistener_wrappers {\nproxy_protocol\n}\n}\n}\n";
+    let site = caddy("bind 10.0.0.1\nbind 10.0.0.2\n@closed file /closed\nrespond @closed 503");
+    assert_has(
+        &translated(&(options.to_owned() + &site)),
+        &["main:4: proxy_protocol", "[\"10.0.0.1:80\", \"10.0.0.2:80\"]", "main:13: @closed file"],
+    );
+}
+
+#[test]
+fn a_site_on_one_address_and_a_site_on_all_are_not_called_valid() {
+    let import = checked("a.test {\nbind 127.0.0.1\nrespond a\n}\nb.test {\nrespond b\n}", None);
+    assert_ne!(import.expect("the syntax is right").errors, [""; 0]);
+}
+
+#[test]
+fn a_frontend_can_have_hundreds_of_hosts() {
+    let choices = (0..700).map(|at| format!("use_backend b if {{ hdr(host) s{at}.test }}\n"));
+    let import = translated(&haproxy(&String::from_iter(choices)));
+    assert_has(&import, &["{ host = \"s699.test\", to = \"b\" }"]);
+}
+
+#[test]
+fn notes_quote_no_token_and_no_password() {
+    let site = "a.test {\ntls {\ndns cloudflare {\napi_token hunter2\n}\n}\nreverse_proxy https://ann:hunter2@app\n}";
+    for text in [site, &nginx("secure_link_secret hunter2;")] {
+        let import = translated(text);
+        assert!(!import.toml.contains("hunter2"), "{}", import.toml);
+    }
+}
+
+#[test]
 fn a_site_with_guards_and_without_an_address_stops_the_others() {
     let import = translated("a.test/admin {\nabort\n}\na.test {\nreverse_proxy app:80\n}");
     assert_has(&import, &["undecided = [\n  \"main:1: a.test/admin"]);
@@ -136,6 +222,11 @@ fn the_terms_of_a_ca_are_left_to_the_operator() {
     let named = translated("{\nacme_ca https://ca.test/directory\n}\nexample.com {\nreverse_proxy app:80\n}");
     assert_has(&named, &["\n# acme.directory = \"https://ca.test/directory\""]);
     assert!(usual.needs_authority && !translated("localhost\nreverse_proxy app:80").needs_authority);
+}
+
+#[test]
+fn a_wildcard_says_what_its_certificate_needs() {
+    assert_has(&translated("*.a.test {\nrespond a\n}"), &["main:1: *.a.test: a wildcard's certificate needs"]);
 }
 
 #[test]

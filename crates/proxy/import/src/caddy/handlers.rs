@@ -16,7 +16,7 @@ const ORDER: &str = "tracing map vars fs root header request_body redir method r
     request_header encode push intercept templates invoke handle route abort error respond metrics reverse_proxy php_fastcgi \
     file_server acme_server";
 /// What a site block has besides handlers.
-const OF_THE_SITE: &str = "tls bind log* skip_log handle_errors import @* {$*";
+const OF_THE_SITE: &str = "tls bind log log_* skip_log handle_errors import @* {$*";
 
 /// The place of a directive in Caddy's order.
 pub(super) fn rank(name: &str) -> Option<usize> {

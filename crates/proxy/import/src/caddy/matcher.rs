@@ -20,7 +20,7 @@ pub(super) struct Matcher<'a> {
 }
 
 impl<'a> Caddy<'a> {
-    pub(super) fn matcher(&self, directive: &'a Directive) -> Matcher<'a> {
+    pub(super) fn matcher(&mut self, directive: &'a Directive) -> Matcher<'a> {
         let (token, arguments) = (directive.word(1), directive.from(2));
         let all = Matcher { condition: Condition::always(), arguments, path: None, groups: None, written: Vec::new() };
         // A lone argument of these is where they lead.
@@ -36,7 +36,7 @@ impl<'a> Caddy<'a> {
         if !token.starts_with('@') {
             return Matcher { arguments: if token == "*" { arguments } else { directive.from(1) }, ..all };
         }
-        let Some(definition) = self.matchers.iter().rfind(|definition| definition.name() == token) else {
+        let Some(&definition) = self.matchers.iter().rfind(|definition| definition.name() == token) else {
             return Matcher { condition: Condition::unknown(token), written: vec![token.to_owned()], ..all };
         };
         let lines = lines(definition.take_all().from(1), definition);
@@ -51,7 +51,7 @@ impl<'a> Caddy<'a> {
     }
 
     /// All lines must hold. But those of one kind, and about one field, are merged into alternatives.
-    fn all_of(&self, lines: &[(&[String], &Directive)], depth: usize) -> Condition {
+    fn all_of(&mut self, lines: &[(&[String], &Directive)], depth: usize) -> Condition {
         let mut kinds = Vec::<(String, Vec<Condition>)>::new();
         for (at, &(words, directive)) in lines.iter().enumerate() {
             let kind = match strs(words)[..] {
@@ -69,7 +69,7 @@ impl<'a> Caddy<'a> {
         Condition::all(kinds.into_iter().map(|(_, alternatives)| Condition::any(alternatives)).collect())
     }
 
-    fn one(&self, words: &[String], directive: &Directive, depth: usize) -> Condition {
+    fn one(&mut self, words: &[String], directive: &Directive, depth: usize) -> Condition {
         let values = &words[1..];
         match strs(words)[..] {
             ["not", ..] if depth < DEPTH_MAX => self.all_of(&lines(values, directive), depth + 1).negated(),
@@ -106,7 +106,10 @@ impl<'a> Caddy<'a> {
                 Condition::UnknownClient("with trusted_proxies, guards see the forwarded address".to_owned())
             }
             ["remote_ip" | "client_ip", ..] => Condition::from(&networks(values)),
-            ["file", ..] => Condition::constant(false), // the proxy serves no files
+            ["file", ..] => {
+                self.model.notes.unsupported(directive, "the proxy serves no static files, so none is taken to exist");
+                Condition::constant(false)
+            }
             _ => Condition::unknown(words[0].split_whitespace().next().unwrap_or_default()),
         }
     }

@@ -28,6 +28,8 @@ struct Caddy<'a> {
     options: &'a Directive,
     http_port: u16,
     https_port: u16,
+    /// Whether any site has `bind`. Then all name their ports, so that the import finds those that collide.
+    has_binds: bool,
     /// The definitions of named matchers, outermost first.
     matchers: Vec<&'a Directive>,
     /// Those of the site that is being translated.
@@ -62,8 +64,16 @@ pub(crate) fn read(text: &str, reader: &mut Reader<'_>, model: &mut Model) -> Re
     }
     let port = |name, usual| options.last(name).and_then(|line| line.word(1).parse().ok()).unwrap_or(usual);
     let (http_port, https_port) = (port("http_port", 80), port("https_port", 443));
-    let mut caddy =
-        Caddy { model, options: &options, http_port, https_port, matchers: Vec::new(), settings: Pairs::new() };
+    let has_binds = blocks.iter().flat_map(|site| &site.block).any(|line| line.name() == "bind");
+    let mut caddy = Caddy {
+        model,
+        options: &options,
+        http_port,
+        https_port,
+        has_binds,
+        matchers: Vec::new(),
+        settings: Pairs::new(),
+    };
     let sites =
         Vec::from_iter(blocks.iter().filter(|block| block.has_block).map(|block| (block, caddy.addresses(block))));
     caddy.authority(&options);
@@ -156,16 +166,16 @@ impl<'a> Caddy<'a> {
         let name = addresses.first().map_or("", |address| &address.host).replace('*', "any");
         let mut site = Site { name, origin: block.take().origin.clone(), ..Site::default() };
         let mut redirecting = Site { name: format!("{} redirect", site.name), ..site.clone() };
-        let bind = block.last("bind").or(self.options.last("default_bind"));
-        let ips = bind.map_or(vec![""], |bind| strs(bind.from(1)));
+        let binds = Some(block.all("bind")).filter(|own| !own.is_empty()).unwrap_or(self.options.all("default_bind"));
+        let bind = binds.last().copied();
+        let ips = bind.map_or(vec![""], |_| binds.iter().flat_map(|bind| strs(bind.from(1))).collect());
         let automatic = self.options.last("auto_https").map_or("", |line| line.word(1));
         let tls = self.tls(block, addresses, automatic);
         let redirects = |it: &Address| {
             it.has_tls && !it.host.is_empty() && !is_among(automatic, "off disable_redirects") && has_http_port(it)
         };
-        let is_usual =
-            |it: &Address| redirects(it) && it.port == self.https_port && bind.is_none() && !has_proxy_header;
-        let are_usual = addresses.iter().all(is_usual);
+        let is_usual = |it: &Address| redirects(it) && it.port == self.https_port;
+        let are_usual = addresses.iter().all(is_usual) && bind.is_none() && !self.has_binds && !has_proxy_header;
         for (address, ip) in addresses.iter().flat_map(|address| ips.iter().map(move |ip| (address, ip))) {
             self.model.spend(1 + site.listeners.len() / 16)?;
             let place = |port: u16| listen_address(ip, &port.to_string());
@@ -208,7 +218,7 @@ impl<'a> Caddy<'a> {
             }
             let wrapper = servers.last("listener_wrappers");
             if let Some(wrapper) =
-                wrapper.and_then(|wrappers| wrappers.last("tls").and(wrappers.last("proxy_protocol")))
+                wrapper.and_then(|wrappers| wrappers.last("tls").and_then(|_| wrappers.last("proxy_protocol")))
             {
                 has_proxy_header = true;
                 if servers.words.len() > 1 {
@@ -273,6 +283,9 @@ impl<'a> Caddy<'a> {
         if files.is_empty() && has_no_authority && addresses.iter().any(|address| address.has_tls) {
             self.model.notes.unsupported(block, "the proxy has no CA of its own: make the files site.crt and site.key");
             files.push(("site.crt".to_owned(), "site.key".to_owned()));
+        }
+        if files.is_empty() && addresses.iter().any(|address| address.has_tls && address.host.starts_with('*')) {
+            self.model.notes.unsupported(block, "a wildcard's certificate needs acme.dns_command in [proxy]");
         }
         if !files.is_empty() {
             tls.insert(0, ("certificates".to_owned(), text::certificates(&files)));

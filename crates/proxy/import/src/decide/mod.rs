@@ -69,7 +69,7 @@ impl Search<'_> {
                 Err(Stop::Ask(test)) if self.routes < ROUTES_MAX && facts.passed.len() < TESTS_MAX => {
                     self.routes += 1;
                     cases.push((test.clone(), self.tree(facts.with(&test))?));
-                    facts.failed.push(test);
+                    facts.fail(test);
                 }
                 Err(_) => return None,
             }
@@ -121,7 +121,7 @@ impl Search<'_> {
     fn flatten(&mut self, tree: Tree, mut facts: Facts, routes: &mut Vec<Route>) {
         for (test, tree) in tree.cases {
             self.flatten(tree, facts.with(&test), routes);
-            facts.failed.push(test);
+            facts.fail(test);
         }
         let mut outcome = tree.otherwise;
         let groups = std::mem::take(&mut outcome.groups);

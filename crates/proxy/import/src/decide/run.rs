@@ -302,6 +302,7 @@ impl<'a> Run<'a> {
 
     fn holds(&mut self, condition: &Condition, origin: &Rc<Origin>) -> Result<Truth, Stop> {
         let cost = match condition {
+            Condition::Test(Test::Among(_, list)) => 10 + list.len(),
             Condition::Test(_) => 10 + self.facts.failed.len(),
             Condition::From(set) => 10 * (set.ranges() + self.clients.ranges()),
             _ => 5,

@@ -202,6 +202,10 @@ fn shaped(method: &str, value: &str, make: &dyn Fn(Shape, &str) -> Condition) ->
 
 /// Hosts are compared in any case and without their ports, so that no spelling gets round a guard.
 fn of_host(fetch: &str, method: &str, values: &[String]) -> Condition {
+    if method == "found" {
+        let has_name = Condition::unknown("the presence of a name in TLS");
+        return if fetch.contains("sni") { has_name } else { Condition::always() };
+    }
     let mut hosts = Vec::new();
     for value in values {
         match (method, value.split(':').next().unwrap_or_default()) {
@@ -220,7 +224,7 @@ fn of_host(fetch: &str, method: &str, values: &[String]) -> Condition {
                     }
                     other => other,
                 });
-                return if method == "found" { Condition::always() } else { Condition::any(patterns.collect()) };
+                return Condition::any(patterns.collect());
             }
         }
     }

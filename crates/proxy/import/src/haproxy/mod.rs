@@ -14,7 +14,7 @@ use std::path::Path;
 use crate::condition::{Case, Condition, Shape};
 use crate::model::{Action, Listener, Model, Site, Step, listen_address};
 use crate::report::{Verdict, by_name};
-use crate::source::{Directive, Reader};
+use crate::source::{Directive, Reader, strs};
 use crate::text::{self, Pairs, is_among, quote};
 
 /// Tuning, logging, and what the proxy does anyway.
@@ -22,7 +22,7 @@ const NEEDLESS: &str = "log* daemon user group uid gid chroot pidfile nbproc nbt
     ssl-default-* ssl-dh-param-file spread-checks node description hard-stop-after fullconn backlog timeout retries capture \
     unique-id-* http-reuse hash-type mode acl resolvers stick-table ca-base crt-base external-check insecure-fork-wanted quiet debug \
     server-state-* load-server-state-from-file default-server balance id enabled userlist compression expose-* h1-case-* http-check \
-    tcp-check cookie declare nosplice";
+    tcp-check cookie declare nosplice httpclient.* cluster-secret limited-quic strict-limits fd-hard-limit insecure-setuid-wanted";
 const NEEDLESS_OPTIONS: &str = "httplog tcplog dontlog* log* forwardfor http-server-close http-keep-alive httpclose forceclose \
     redispatch tcpka clitcpka srvtcpka abortonclose splice-* contstats http-pretend-keepalive tcp-smart-* socket-stats nolinger \
     http-buffer-request prefer-last-server http-use-htx http-ignore-probes independent-streams http-no-delay idle-close-on-response \
@@ -45,7 +45,8 @@ struct Haproxy<'a, 'r> {
 }
 
 pub(crate) fn read(text: &str, reader: &mut Reader<'_>, model: &mut Model) -> Result<(), String> {
-    let all = syntax::parse(text, reader)?;
+    let mut all = syntax::parse(text, reader)?;
+    inherit_defaults(&mut all, model)?;
     let (mut sections, mut latest) = (Vec::new(), None);
     for own in &all {
         match own.name() {
@@ -64,6 +65,23 @@ pub(crate) fn read(text: &str, reader: &mut Reader<'_>, model: &mut Model) -> Re
         haproxy.frontend(section)?;
     }
     model.notes.sweep(&all, judge);
+    Ok(())
+}
+
+/// Gives each `defaults NAME from OTHER` the lines of the other, before its own.
+fn inherit_defaults(all: &mut [Directive], model: &mut Model) -> Result<(), String> {
+    for at in 0..all.len() {
+        let (earlier, later) = all.split_at_mut(at);
+        let ["defaults", .., "from", name] = strs(&later[0].words)[..] else { continue };
+        let Some(parent) = earlier.iter().rfind(|it| it.name() == "defaults" && it.word(1) == name) else {
+            model.notes.undecided(&later[0], "the defaults that it builds on are not in this file");
+            continue;
+        };
+        model.spend(parent.block.len() + at / 16)?;
+        let inherited = parent.block.iter().map(|line| Directive { is_taken: false.into(), ..line.clone() });
+        later[0].block.splice(..0, inherited);
+        parent.take_all(); // the copies get the notes
+    }
     Ok(())
 }
 

@@ -13,6 +13,8 @@ use crate::text::{self, Pairs, is_among, literal, quote};
 /// Actions that only prepare or record something. A condition that reads it has its own note.
 const NEEDLESS: &str =
     "capture set-log-level set-var* unset-var* track-sc* set-nice set-tos set-mark sc-* wait-for-body";
+/// Actions that let a request in, or keep it out.
+const DECIDING: &str = "accept allow reject deny tarpit silent-drop auth";
 
 /// A rule, divided into its action with the arguments, and its condition.
 #[derive(Clone, Copy)]
@@ -114,7 +116,16 @@ impl<'a> Haproxy<'a, '_> {
         // Unlike `set-src`, removing the header does not change whom `src` means. So a guard would now see other addresses.
         let has_src = |line: &Directive| !std::ptr::eq(line, rule.line) && line.words.iter().any(|word| word == "src");
         let is_own = section.own.name() != "backend";
-        if networks.is_empty() || !is_own || header.is_none() && section.own.block.iter().any(has_src) {
+        // A guard that runs before `set-src` sees the address of the connection, which the proxy's guards no longer would.
+        let is_earlier_guard = |line: &Directive| {
+            let is_earlier = line.name() == "tcp-request" || line.origin.line < rule.line.origin.line;
+            let decides = line.words.iter().take(3).any(|word| is_among(word, DECIDING));
+            is_earlier && decides && mentions(section, &line.words, "src")
+        };
+        let mut lines = section.defaults.into_iter().chain([section.own]).flat_map(|section| &section.block);
+        let changes_guards =
+            if header.is_some() { lines.any(is_earlier_guard) } else { section.own.block.iter().any(has_src) };
+        if networks.is_empty() || !is_own || changes_guards {
             return false;
         }
         text::set(settings, "trusted_proxies", &text::list(&networks.networks()));
@@ -147,6 +158,10 @@ impl<'a> Haproxy<'a, '_> {
                 step.when(Condition::path(Shape::Pattern, pattern, Case::Matters))
             }
             ["set-header" | "add-header" | "del-header", ..] => self.header(rule, Side::Request),
+            ["set-src", ..] => {
+                self.model.notes.undecided(line, "with trusted_proxies, all guards see the forwarded address");
+                return Step::new(line, Action::nothing());
+            }
             ["use-service", "prometheus-exporter"] => self.model.unserved(line, "`admin` in [proxy] serves /metrics"),
             ["set-uri" | "set-pathq" | "replace-uri" | "replace-pathq" | "set-method", ..] => {
                 self.model.unserved(line, "write it as `rewrite`")

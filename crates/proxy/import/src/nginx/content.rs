@@ -1,6 +1,6 @@
 //! What a location does with a request that no `return` has answered: its guards, its headers, and `proxy_pass`.
 
-use super::guards::{copied_header, sign_in};
+use super::guards::{copied_header, sign_in, user_header};
 use super::location::Selector;
 use super::variables::groups_of;
 use super::{Nginx, Scope};
@@ -152,17 +152,19 @@ impl<'a> Nginx<'a, '_> {
         }
         for header in headers {
             let (name, value) = (header.word(1), header.word(2).replace("$proxy_host", host));
-            let copied = copied_header(scope, &value);
-            let is_by_guard = copied.as_ref().is_some_and(|copied| copied.eq_ignore_ascii_case(name))
-                || value == "$remote_user" && !matches!(scope.value("auth_basic"), "" | "off");
-            if is_by_guard {
+            let user = user_header(scope).filter(|_| value == "$remote_user");
+            if let Some(written) = user.map(str::to_ascii_lowercase).or(copied_header(scope, &value)) {
+                // A guard writes one header, and further ones are copies of it.
+                if !written.eq_ignore_ascii_case(name) {
+                    let copy = Ok(format!("{{header:{written}}}"));
+                    steps.push(self.model.header(header, (Side::Request, Edit::Set), name, copy, None));
+                }
                 continue;
             }
             if is_among(&name.to_ascii_lowercase(), "connection upgrade") {
                 self.model.notes.needless(header, "WebSockets pass, and connections are reused");
                 continue;
             }
-            let value = copied.map_or(value, |copied| format!("$http_{}", copied.replace('-', "_")));
             steps.push(self.for_each_value(scope, header, &value, &mut |nginx, value| {
                 let template = nginx.template(value, groups.as_deref());
                 let passes_on = format!("{{header:{}}}", name.to_ascii_lowercase());

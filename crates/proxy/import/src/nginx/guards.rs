@@ -29,18 +29,19 @@ pub(super) fn are_within(block: &Directive) -> bool {
 impl<'a> Nginx<'a, '_> {
     pub(super) fn guards(&mut self, scope: &Scope<'a>) -> Vec<Step> {
         let mut steps = Vec::from_iter(scope.all("limit_req").into_iter().map(|limit| self.rate(scope, limit)));
-        let mut logins = Vec::from_iter(self.password(scope));
-        logins.extend(self.question(scope));
         let rules = scope.all("allow deny");
         let (allowed, denied) = self.addresses(&rules);
+        let refusal = rules.first().map(|it| Step::new(it, Action::status(403)).when(Condition::From(Rc::new(denied))));
+        let question = self.question(scope);
+        // With `satisfy any`, a login can overrule `deny`. Where `auth_basic` is off and no judge is asked, `deny` holds.
+        let if_off = refusal.as_ref().filter(|_| question.is_none());
+        let mut logins = Vec::from_iter(self.password(scope, if_off));
+        logins.extend(question);
         match rules.first() {
             Some(first) if scope.value("satisfy") == "any" && !logins.is_empty() => {
                 steps.push(Step::each(first, logins).when(Condition::From(Rc::new(allowed)).negated()));
             }
-            first => {
-                steps.extend(first.map(|it| Step::new(it, Action::status(403)).when(Condition::From(Rc::new(denied)))));
-                steps.extend(logins);
-            }
+            _ => steps.extend(refusal.into_iter().chain(logins)),
         }
         steps
     }
@@ -98,21 +99,22 @@ impl<'a> Nginx<'a, '_> {
         })
     }
 
-    fn password(&mut self, scope: &Scope<'a>) -> Option<Step> {
+    /// `if_off` runs where the realm is `off`.
+    fn password(&mut self, scope: &Scope<'a>, if_off: Option<&Step>) -> Option<Step> {
         let (realm, file) = (scope.last("auth_basic")?, scope.value("auth_basic_user_file"));
         let mut keys = Pairs::new();
         if !file.is_empty() && !file.contains('$') {
             text::set(&mut keys, "file", &quote(file));
         }
-        let names_user = |it: &&Directive| it.word(2) == "$remote_user";
-        if let Some(header) = scope.all("proxy_set_header").into_iter().find(names_user) {
-            text::set(&mut keys, "user_header", &quote(header.word(1)));
+        if let Some(header) = user_header(scope) {
+            text::set(&mut keys, "user_header", &quote(header));
         }
         Some(self.for_each_value(scope, realm, realm.word(1), &mut |nginx, name| {
+            if name == "off" {
+                return Step::each(realm, Vec::from_iter(if_off.cloned()));
+            }
             let keys = [&[("realm".to_owned(), quote(name))], &keys[..]].concat();
-            let action =
-                if name == "off" { Action::nothing() } else { Action::rule("basic_auth", &text::table(&keys)) };
-            nginx.model.step(realm, action, None)
+            nginx.model.step(realm, Action::rule("basic_auth", &text::table(&keys)), None)
         }))
     }
 
@@ -189,6 +191,13 @@ pub(super) fn upstream_key(variable: &str) -> Option<String> {
         name if name.starts_with("http_") => Some(format!("header:{}", name[5..].replace('_', "-"))),
         name => name.strip_prefix("cookie_").map(|name| format!("cookie:{name}")),
     }
+}
+
+/// The header into which `basic_auth` writes the user's name.
+pub(super) fn user_header<'a>(scope: &Scope<'a>) -> Option<&'a str> {
+    scope.last("auth_basic").filter(|realm| realm.word(1) != "off")?;
+    let headers = scope.all("proxy_set_header");
+    headers.into_iter().find(|header| header.word(2) == "$remote_user").map(|header| header.word(1))
 }
 
 /// The header of the judge's answer that `auth_request_set` has put into this variable.

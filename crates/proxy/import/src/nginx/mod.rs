@@ -10,12 +10,14 @@ mod syntax;
 mod upstream;
 mod variables;
 
+use std::rc::Rc;
+
 use quorate_service_catalog::ListenAddress;
 
 use crate::condition::{covers, is_host};
 use crate::model::{Listener, Model, Site, listen_address};
 use crate::report::{Verdict, by_name};
-use crate::source::{Directive, Reader};
+use crate::source::{Directive, Origin, Reader};
 use crate::text::{self, Pairs, is_among, quote};
 
 /// Tuning, logging, and what the proxy does anyway.
@@ -47,6 +49,8 @@ struct Nginx<'a, 'r> {
     top: &'a Directive,
     /// The names of the server that is being translated.
     names: Vec<String>,
+    /// The `if` whose condition is being translated. It does not see a later `set`.
+    asking: Option<Rc<Origin>>,
 }
 
 /// One `listen`.
@@ -73,7 +77,7 @@ pub(crate) fn read(text: &str, reader: &mut Reader<'_>, model: &mut Model) -> Re
     let mut blocks = [root.all("http"), root.all("stream")].concat();
     blocks.push(&root);
     for top in blocks {
-        Nginx { model, reader, top, names: Vec::new() }.servers()?;
+        Nginx { model, reader, top, names: Vec::new(), asking: None }.servers()?;
     }
     model.notes.sweep(&root.block, judge);
     Ok(())
@@ -283,8 +287,9 @@ impl<'a> Nginx<'a, '_> {
     fn trust(&mut self, scope: &Scope<'a>, settings: &mut Pairs) {
         let (trusted, header) = (scope.all("set_real_ip_from"), scope.value("real_ip_header"));
         let mut networks = Vec::new();
-        for directive in trusted.into_iter().filter(|_| header != "proxy_protocol") {
+        for directive in trusted {
             match directive.word(1).parse::<quorate_service_catalog::Network>() {
+                _ if header == "proxy_protocol" => self.trust_proxy_header(scope, directive),
                 Ok(_) => networks.push(directive.word(1).to_owned()),
                 Err(why) => self.model.notes.undecided(directive, &why),
             }
@@ -300,6 +305,19 @@ impl<'a> Nginx<'a, '_> {
                 Some(timeout) => self.model.set(settings, timeout, key, text::time(timeout.word(1), "s")),
                 None => {}
             }
+        }
+    }
+
+    /// nginx believes a PROXY header only from the networks of `set_real_ip_from`, and the proxy from all.
+    fn trust_proxy_header(&mut self, scope: &Scope<'a>, trusted: &Directive) {
+        let why = "the proxy believes each PROXY header, so let only the balancer reach this port";
+        if trusted.word(1).ends_with("/0") {
+            return;
+        }
+        if guards::are_within(scope.own()) || scope.last("allow deny limit_req").is_some() {
+            self.model.notes.undecided(trusted, why);
+        } else {
+            self.model.notes.unsupported(trusted, why);
         }
     }
 }

@@ -12,7 +12,7 @@ const PROXY_PARAMS: &str = "proxy_set_header Host $http_host;\nproxy_set_header 
 proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;\nproxy_set_header X-Forwarded-Proto $scheme;";
 /// Parts of the paths of files that packages bring along, and that hold neither guards nor sites.
 const STANDARD: &str = "mime.types fastcgi_params fastcgi.conf fastcgi-php.conf uwsgi_params scgi_params \
-    options-ssl-nginx.conf modules-enabled/ /modules/";
+    options-ssl-nginx.conf modules-enabled/ /usr/share/nginx/modules/";
 
 struct Parser<'a> {
     signs: Peekable<Chars<'a>>,
@@ -146,6 +146,10 @@ fn include(
             directives.extend(parse(&text, file, depth + 1, reader, notes)?);
         }
         return Ok(directives);
+    }
+    if depth == 0 && wanted.contains("modules/*") {
+        notes.needless(&directive, "");
+        return Ok(Vec::new());
     }
     if relative == "proxy_params" {
         return parse(PROXY_PARAMS, Path::new(wanted), depth + 1, reader, notes);

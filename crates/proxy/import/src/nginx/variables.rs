@@ -111,6 +111,9 @@ impl<'a> Nginx<'a, '_> {
         let defines = |it: &&Directive| it.name() == "set" && it.word(1) == variable;
         let mut cases = Cases::new();
         for directive in scope.0.iter().filter(|block| block.name() != "if").flat_map(|block| &block.block) {
+            if self.asking.as_ref().is_some_and(|asking| Rc::ptr_eq(asking, &directive.origin)) {
+                break;
+            }
             let (set, when) = match directive.block.iter().rfind(defines) {
                 Some(set) if directive.name() == "if" => (set, self.comparison(scope, directive, replaced_max).0),
                 _ if defines(&directive) => (directive, Condition::always()),
@@ -189,6 +192,7 @@ impl<'a> Nginx<'a, '_> {
             Some(last) => words.push(last.strip_suffix(')').unwrap_or(last)),
         }
         let (mut groups, words) = (None, words.strip_prefix(&[""]).unwrap_or(&words));
+        let outer = self.asking.replace(directive.origin.clone());
         let condition = match *words {
             [variable] => {
                 let mut is = |text| self.compare(scope, variable, (Shape::Exact, text, Case::Matters), replaced_max);
@@ -211,6 +215,7 @@ impl<'a> Nginx<'a, '_> {
             }
             _ => Condition::unknown("this"),
         };
+        self.asking = outer;
         (condition, groups)
     }
 
