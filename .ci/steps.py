@@ -130,6 +130,7 @@ LONG_STEPS = (
     long_tests("money", 3600, "-rP tests/workflows/test_money.py tests/workflows/test_failovers.py"),
     long_tests("proxy_upgrades", 600, "-n 0 -s tests/proxy/test_upgrades.py"),
     long_tests("proxy_faults", 600, "-n 0 -s tests/proxy/test_faults.py"),
+    long_tests("many_sites", 1800, "-n 0 -s tests/proxy/test_site_certificates.py"),
     long_tests("rollouts", 2400, "-n 0 -s tests/proxy/test_rollouts.py tests/proxy/test_elections.py tests/proxy/test_names.py"),
     Step("jlb_load", 3900, "run jlb_long", needs=PROGRAMS, after=ALONE),
     long_tests("s3", 900, "tests/backup/test_s3.py tests/workflows/test_aws_s3.py"),

@@ -6,6 +6,7 @@ import ssl
 import subprocess
 
 import pytest
+from rig import attempt, run
 
 from .harness import Response, until
 from .scene import ALWAYS_ADDED, CDN, FILES, OFFICE, Scene, without_additions
@@ -333,3 +334,11 @@ def test_a_guard_that_is_not_translated_fails_the_command_and_the_check(binary, 
     report = json.loads(quorate("import", "a.conf", "--from", "nginx", "--output", "json").stdout)
     assert report["toml"] == imported.stdout
     assert [(note["verdict"], note["line"]) for note in report["notes"]] == [("undecided", 3)]
+
+
+def test_a_template_of_nginx_is_filled_in_or_refused(binary, folder):
+    file = folder / "site.conf.template"
+    file.write_text("server { listen 8080; location ${CLOSED} { deny all; } location / { proxy_pass http://127.0.0.1:${APP_PORT}; } }")
+    assert "needs the variable CLOSED" in attempt(binary, "proxy", "import", file).stderr
+    text = run("env", "CLOSED=/admin", "APP_PORT=3000", binary, "proxy", "import", file)
+    assert "^/admin" in text and "127.0.0.1:3000" in text

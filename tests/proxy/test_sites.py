@@ -154,12 +154,15 @@ def test_a_site_of_a_file_whose_certificate_is_missing_holds_up_no_other(binary,
         assert secure(port, "own.test", ca.stranger) == "own"
 
 
-def test_the_hosts_of_a_refused_site_with_guards_do_not_fall_to_a_service_without_them(binary, ca):
+def test_the_hosts_of_a_refused_site_do_not_fall_to_another_service(binary, ca):
     port = free_port()
     text = service("rest", port, [], files(ca, "all") + 'rules.answer.body = "rest"') + site("b", "b.test", port, files(ca, "missing"))
     with Proxy(binary, text + site("private", "private.test", port, files(ca, "all") + 'tls.client_ca = "missing.crt"')):
-        assert [secure(port, name, ca.stranger) for name in ("a.test", "b.test", "private.test")] == ["rest", "rest", "TLSV1_UNRECOGNIZED_NAME"]
+        assert [secure(port, name, ca.stranger) for name in ("a.test", "b.test", "private.test")] == ["rest", *["TLSV1_UNRECOGNIZED_NAME"] * 2]
         assert secure(port, "a.test", ca.stranger, "private.test") == 421
+    with Proxy(binary, service("rest", port, []) + site("b", "b.test", port, 'rules.error_pages.5xx.file = "missing.html"')) as proxy:
+        assert b"has a problem" in fetch(port, headers={"Host": "b.test"}).body
+        assert "missing.html" in rig.attempt(binary, "proxy", "explain", f"http://b.test:{port}/", "--config", proxy.file).stderr
 
 
 def test_neither_a_route_nor_a_mirror_leads_round_the_checks_of_a_site(binary, folder, ca):
@@ -186,6 +189,7 @@ def test_a_site_without_tls_has_its_own_timeouts_and_does_not_take_the_protocol_
 @pytest.mark.parametrize(("text", "said"), [
     (site("a", "a.test", 1) + site("b", "A.test", 1), "proxy.toml:7: services.b.hosts: the site a already has a.test"),
     (site("a", "a.test", None), "set acme.accept_terms = true in [proxy]"),
+    (site("a", "a.test", 1, 'routes = [{ host = "admin.test", rules.deny = ["0.0.0.0/0"] }]'), "it never gets a request for admin.test"),
     (site("a", "https://a.test", 1), "is not a host"),
     (site("a", "a.test", 1, 'undecided = ["line 3: auth_ldap"]'), '"line 3: auth_ldap" is not translated'),
 ])
@@ -193,6 +197,16 @@ def test_a_check_says_what_a_site_lacks(binary, folder, text, said):
     (folder / "proxy.toml").write_text(text)
     done = rig.attempt(binary, "proxy", "--check", "--config", folder / "proxy.toml", "--state", folder)
     assert done.returncode != 0 and said in done.stderr
+
+
+def test_a_check_warns_of_what_is_valid_and_hardly_meant(binary, folder, ca):
+    text = site("plain", "a.test", 443) + site("lacking", "b.test", 1, files(ca, "own"))
+    text += service("twice", 2, [f"{HOST}:3"], 'rules.mirror.to = "twice"\nhealth.command = "/bin/sh -c true"')
+    text += service("ordered", 4, [], f'tls.acme = {{ domains = ["a.test"], directory = "https://{HOST}:1/" }}\nroutes = [{{ host = "c.test", to = "twice" }}]')
+    (folder / "proxy.toml").write_text(text)
+    done = rig.attempt(binary, "proxy", "--check", "--config", folder / "proxy.toml", "--state", folder)
+    expected = ["443 without TLS", "is valid for b.test", "each request twice", "without arguments", "will lack c.test"]
+    assert done.returncode == 0 and [said for said in expected if said not in done.stderr] == []
 
 
 def test_in_a_cluster_each_site_has_its_own_owner_and_fate(binary, folder):

@@ -18,7 +18,7 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(300);
 /// `action` is `present` or `cleanup`.
 pub(crate) async fn run(program: &Path, action: &str, answer: &Answer) -> Result<(), String> {
     let name = format!("_acme-challenge.{}.", answer.domain.trim_start_matches("*."));
-    let mut command = Command::new(program);
+    let mut command = Command::new(Path::new(".").join(program)); // never one from PATH
     command.args([action, &name, &answer.key_authorization]);
     command.stdin(Stdio::null()).stdout(std::io::stderr()).kill_on_drop(true);
     // The proxy's own variables may have its password for the cluster.

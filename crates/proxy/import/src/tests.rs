@@ -343,3 +343,11 @@ fn no_guard_is_lost_silently() {
         }
     }
 }
+
+#[test]
+fn a_refusal_is_as_wide_as_in_the_original() {
+    assert_has(&translated(&haproxy("http-request deny if { hdr(x-role) guest }")), &[r"(?:^|,\s*)guest(?:\s*,|$)"]);
+    assert_has(&translated(&haproxy("http-request deny if { hdr_end(host) a.test }")), &["*.a.test", r"a\.test$"]);
+    let map = "map $uri $closed { /secret 1; }\n";
+    assert_has(&translated(&[map, &nginx("if ($closed) { return 403; }")].concat()), &["(?i)^/secret$"]);
+}

@@ -201,11 +201,25 @@ fn check(catalog: &Catalog, settings: &ProxySettings) -> Result<(), Vec<Problem>
     problems.extend(crate::certificates::unorderable(&catalog, settings));
     problems
         .extend(catalog.services.iter().filter_map(|(name, service)| Draft::new(name, service.clone(), None).err()));
+    for (name, service) in &catalog.services {
+        if let Some(program) =
+            service.health.as_ref().and_then(|health| health.command.as_ref()).filter(|it| !it.is_file())
+        {
+            let _ = writeln!(std::io::stderr(), "warning: services.{name}.health: {}", no_program(program));
+        }
+    }
+    if let Some(program) = settings.acme.dns_command.as_ref().filter(|program| !program.is_file()) {
+        let _ = writeln!(std::io::stderr(), "warning: proxy.acme.dns_command: {}", no_program(program));
+    }
     if !problems.is_empty() {
         return Err(problems);
     }
     let _ = writeln!(std::io::stdout(), "the configuration is valid"); // the exit status says the same
     Ok(())
+}
+
+fn no_program(path: &Path) -> String {
+    format!("there is no file {path:?}. Name a program without arguments", path = path.display().to_string())
 }
 
 /// The flags of the process that have no effect.

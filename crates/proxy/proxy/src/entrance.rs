@@ -10,6 +10,7 @@
 //! | another site, with the same `client_ca`, and the certificate has it   | that site's                                  |
 //! | any other site                                                        | 421, after which a client connects anew      |
 //! | no site                                                               | that of the service without hosts, as a site |
+//! | a site that is refused, and was not served before                     | 503, or with TLS 421                         |
 //! | no site, and there is no such service                                 | 404, or with TLS 421                         |
 //!
 //! Source: RFC 9110, section 7.4; RFC 9113, section 9.1.1.
@@ -46,6 +47,8 @@ pub(crate) enum Stray {
     /// Its connection is older than the configuration, and would not be accepted now.
     Removed,
     UnknownHost,
+    /// Its site is refused.
+    Closed,
     Misdirected,
 }
 
@@ -71,7 +74,8 @@ impl Entrance {
         }
     }
 
-    /// Keeps the hosts of a site that cannot be served from a wildcard and from the service without hosts, which lack its guards.
+    /// Keeps the hosts of a site that cannot be served from a wildcard and from the service without hosts, which are other applications
+    /// and lack its guards.
     pub fn close(&mut self, refused: &Service) {
         for host in &refused.hosts {
             if !self.sites.has(host) {
@@ -87,6 +91,11 @@ impl Entrance {
     /// The service of a name without a port.
     pub fn find(&self, name: &[u8]) -> Option<&Arc<Served>> {
         self.sites.find(name).map_or_else(|| Some(&self.default).filter(|it| *it.name != *NO_SITE), Option::as_ref)
+    }
+
+    /// Whether a name is that of a refused site.
+    pub fn is_closed(&self, name: &[u8]) -> bool {
+        self.sites.find(name).is_some_and(Option::is_none)
     }
 
     /// Who listens here, for the log.
@@ -105,7 +114,7 @@ impl Entrance {
         if client.layer != self.layer {
             return Err(Stray::Removed);
         } else if self.layer == Layer::Plain {
-            return wanted.ok_or(Stray::UnknownHost);
+            return wanted.ok_or_else(|| if self.is_closed(host) { Stray::Closed } else { Stray::UnknownHost });
         }
         let (wanted, accepting) = wanted.zip(accepting).ok_or(Stray::Misdirected)?;
         let would_do_the_same = |handshake: &Handshake| {

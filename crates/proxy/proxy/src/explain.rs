@@ -8,6 +8,8 @@ use quorate_service_catalog::rules::{Guard, HttpsRedirect};
 use quorate_service_catalog::{Catalog, Hosts, Layer, ListenAddress, Route, Rules, Service, Target};
 use serde::Serialize;
 
+use crate::table::Draft;
+
 /// The way of a request through the services of one address.
 #[derive(Serialize, Default)]
 pub struct Way {
@@ -79,6 +81,11 @@ pub fn explain(catalog: &Catalog, request: &Parts) -> Result<Vec<Way>, String> {
         ));
     }
     Ok(ways)
+}
+
+/// Why a proxy on this machine would refuse a service, if one of its files cannot be used.
+pub fn problem_of(name: &str, service: &Service) -> Option<String> {
+    Draft::new(name, service.clone(), None).err().map(|problem| problem.to_string())
 }
 
 fn way_from(catalog: &Catalog, place: (ListenAddress, Layer), request: &Parts) -> Way {

@@ -178,6 +178,9 @@ impl Draft {
 fn transport(name: &str, service: &Service, previous: Option<&Served>) -> Result<(Option<Acceptor>, Dialer), Problem> {
     let acceptor = Acceptor::new(service, previous.and_then(|previous| previous.acceptor.as_ref()))
         .map_err(|why| Problem::new(name, "tls", why))?;
+    if let Some(host) = acceptor.as_ref().and_then(|acceptor| acceptor.lacking(&service.hosts)) {
+        tracing::warn!("no certificate of service {name} is valid for {host}, so browsers will refuse it");
+    }
     let dialer = Dialer::new(service, previous.map(|previous| &previous.dialer))
         .map_err(|why| Problem::new(name, "target_tls", why))?;
     Ok((acceptor, dialer))

@@ -126,7 +126,10 @@ impl Health {
         self.check_command()?;
         let kind = self.kind_for(Protocol::Http);
         let wrong = [
-            (self.converses() && kind != HealthKind::Tcp, "send and expect need kind = \"tcp\""),
+            (
+                self.converses() && kind != HealthKind::Tcp,
+                "send and expect need kind = \"tcp\", which has no path: write the whole request in send",
+            ),
             (
                 [&self.send, &self.expect]
                     .into_iter()
@@ -150,7 +153,7 @@ impl Health {
             (self.status.is_some_and(|status| !(200..600).contains(&status)), "status must be from 200 to 599"),
             (self.status.is_some() && kind != HealthKind::Http, "status needs kind = \"http\""),
             (self.port == Some(0), "port must be more than 0"),
-            (self.path != "/" && kind != HealthKind::Http, "path needs kind = \"http\""),
+            (self.path != "/" && kind != HealthKind::Http, "path needs kind = \"http\", which has no send or expect"),
             (self.host.is_some() && kind == HealthKind::Tcp, "host has no effect with kind = \"tcp\": remove it"),
             (self.grpc_service.is_some() && kind != HealthKind::Grpc, "grpc_service needs kind = \"grpc\""),
         ];

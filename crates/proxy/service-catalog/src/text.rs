@@ -107,7 +107,9 @@ pub(crate) mod one_or_more {
             None => Ok(Vec::new()),
             Some(Written::One(text)) => Ok(vec![text]),
             Some(Written::Several(texts)) if (1..=LIST_LENGTH_MAX).contains(&texts.len()) => Ok(texts),
-            Some(_) => Err(D::Error::custom(format!("write 1 to {LIST_LENGTH_MAX}, or leave the key out for all"))),
+            Some(_) => Err(D::Error::custom(format!(
+                "list 1 to {LIST_LENGTH_MAX} hosts or methods, or leave the key out for all"
+            ))),
         }
     }
 }

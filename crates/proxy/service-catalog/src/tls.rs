@@ -10,7 +10,7 @@ use crate::{Acme, Service};
 
 /// TLS towards clients.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "a table: {} for a site's automatic certificate, or { certificates = [...] }")]
 pub struct Tls {
     /// The certificates, of which the client's server name chooses one.
     #[serde(default, skip_serializing_if = "is_default")]

@@ -163,9 +163,8 @@ impl<'a> Haproxy<'a, '_> {
             ("url", None) if argument.is_empty() && method == "beg" && !values.concat().contains(['?', ':']) => {
                 each(&|shape, text| Condition::path(shape, text, case))
             }
-            ("hdr" | "req.hdr" | "req.fhdr", Some(name)) => {
-                each(&|shape, text| Condition::header(name, shape, text, case))
-            }
+            ("hdr" | "req.hdr", Some(name)) => each(&|shape, text| of_member(name, shape, text, case)),
+            ("req.fhdr", Some(name)) => each(&|shape, text| Condition::header(name, shape, text, case)),
             ("hdr_cnt" | "req.hdr_cnt", Some(name)) if values == ["eq", "0"] || values == ["gt", "0"] => {
                 let is_there = Condition::header(name, Shape::Pattern, "", Case::Matters);
                 if values[0] == "eq" { is_there.negated() } else { is_there }
@@ -200,18 +199,33 @@ fn shaped(method: &str, value: &str, make: &dyn Fn(Shape, &str) -> Condition) ->
     }
 }
 
+/// HAProxy reads a header as a list with commas, of which any member may match.
+fn of_member(name: &str, shape: Shape, text: &str, case: Case) -> Condition {
+    let (start, end) = (r"(?:^|,\s*)", r"(?:\s*,|$)");
+    let pattern = match shape {
+        Shape::Exact => [start, &escape(text), end].concat(),
+        Shape::Prefix => [start, &escape(text)].concat(),
+        Shape::Suffix => [&escape(text), end].concat(),
+        Shape::Pattern => text.strip_prefix('^').map_or_else(|| text.to_owned(), |rest| [start, rest].concat()),
+    };
+    Condition::header(name, Shape::Pattern, &pattern, case)
+}
+
 /// Hosts are compared in any case and without their ports, so that no spelling gets round a guard.
 fn of_host(fetch: &str, method: &str, values: &[String]) -> Condition {
     if method == "found" {
         let has_name = Condition::unknown("the presence of a name in TLS");
         return if fetch.contains("sni") { has_name } else { Condition::always() };
     }
-    let mut hosts = Vec::new();
+    let (mut hosts, mut longer) = (Vec::new(), Vec::new());
     for value in values {
         match (method, value.split(':').next().unwrap_or_default()) {
             ("str", host) => hosts.push(host.to_owned()),
             ("end", host) if host.starts_with('.') => hosts.push(format!("*{host}")),
             ("end" | "dom", host) if host.contains('.') => {
+                if method == "end" && !fetch.contains("sni") {
+                    longer.push(Condition::header("host", Shape::Suffix, value, Case::Ignored));
+                }
                 let host = host.trim_matches('.');
                 hosts.extend([host.to_owned(), format!("*.{host}")]);
             }
@@ -229,5 +243,5 @@ fn of_host(fetch: &str, method: &str, values: &[String]) -> Condition {
         }
     }
     hosts.dedup();
-    Condition::any(hosts.chunks(100).map(Condition::hosts).collect())
+    Condition::any(hosts.chunks(100).map(Condition::hosts).chain(longer).collect())
 }

@@ -96,7 +96,7 @@ fn judge(directive: &Directive) -> (Verdict, &'static str) {
         ("access_log", file) if file != "off" => (Verdict::WithoutEffect, "for a log, set access_log in [proxy]"),
         (name, _) if is_among(name, NEEDLESS) || is_among(name, OF_PROXYING) => (Verdict::WithoutEffect, ""),
         (name, _) if name.starts_with("proxy_cache") => (Verdict::NotSupported, "the proxy has no cache"),
-        ("limit_rate" | "limit_rate_after", _) => (Verdict::NotSupported, ""),
+        ("limit_rate" | "limit_rate_after", _) | ("set", "$limit_rate") => (Verdict::NotSupported, ""),
         ("limit_req_status", _) => (Verdict::WithoutEffect, "a rate limit answers 429"),
         ("limit_conn", _) => (Verdict::Undecided, "the proxy limits a client's rate, but not its connections"),
         ("if" | "return" | "internal", _) => (Verdict::Undecided, "it is not understood at this place"),

@@ -44,7 +44,12 @@ impl Parser<'_> {
         }
         let mut block = Vec::new();
         loop {
-            let (words, line, last) = self.statement()?;
+            let (mut words, line, last) = self.statement()?;
+            let unset = Vec::from_iter(words.iter_mut().filter_map(|word| fill_in(word, reader)));
+            // nginx has no variables there, so the location would never match, and its guards would be lost.
+            if let Some(name) = unset.first().filter(|_| words[0] == "location") {
+                return Err(wrong(self.file, line, &format!("this template needs the variable {name}: set it")));
+            }
             let mut directive = Directive::new(words, self.file, line);
             match (last, directive.name()) {
                 (Some(';'), "include") => block.extend(include(directive, depth, reader, notes)?),
@@ -121,6 +126,25 @@ impl Parser<'_> {
         self.line += usize::from(sign == '\n');
         Some(sign)
     }
+}
+
+/// Replaces each `${NAME}` in capitals by a variable of the environment, as nginx's image for Docker does. Returns one that is not set.
+fn fill_in(word: &mut String, reader: &Reader<'_>) -> Option<String> {
+    let (mut filled, mut rest, mut unset) = (String::new(), &**word, None);
+    while let Some((before, (name, after))) = rest.split_once("${").and_then(|(a, b)| Some((a, b.split_once('}')?))) {
+        let is_of_template =
+            !name.is_empty() && !name.contains(|sign: char| sign.is_lowercase()) && name.parse::<u8>().is_err();
+        match is_of_template.then(|| reader.surroundings.variable(name)) {
+            Some(Some(value)) => filled.extend([before, &value]),
+            other => {
+                filled.extend([before, "${", name, "}"]);
+                unset = unset.or(other.map(|_| name.to_owned()));
+            }
+        }
+        rest = after;
+    }
+    *word = filled + rest;
+    unset
 }
 
 /// The directives of the files, or the `include` itself if they cannot be read.

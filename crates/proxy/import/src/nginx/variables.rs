@@ -344,7 +344,7 @@ fn compare(subject: &str, (shape, text, case): (Shape, &str, Case)) -> Condition
         ("https", _) => by_tls("on", ""),
         ("ssl_protocol", Shape::Exact) if text.is_empty() => Condition::Tls.negated(),
         ("server_port", Shape::Exact) => text.parse().map_or(Condition::constant(false), Condition::Port),
-        ("uri", _) => path_condition(shape, text, if shape == Shape::Exact { Case::Matters } else { case }),
+        ("uri", _) => path_condition(shape, text, case),
         // A pattern that can only match the beginning of the path does not see the query.
         ("request_uri", Shape::Pattern) if text.starts_with("^/") && !text.contains(['?', '$', '=', '%', '&']) => {
             path_condition(shape, text, case)

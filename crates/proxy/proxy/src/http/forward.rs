@@ -126,6 +126,7 @@ async fn admit<'a>(
     let entry = entry.map_err(|stray| match stray {
         // Closing the connection sends the client to whoever listens now.
         Stray::Removed => Refusal::closing(StatusCode::SERVICE_UNAVAILABLE, "the service has been removed"),
+        Stray::Closed => Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the configuration of this site has a problem"),
         Stray::UnknownHost => Refusal::new(StatusCode::NOT_FOUND, "no site has this host"),
         Stray::Misdirected => {
             Refusal::closing(StatusCode::MISDIRECTED_REQUEST, "this connection was not made for this host")

@@ -20,7 +20,7 @@ pub(super) struct Change {
     changed: BTreeMap<String, Draft>,
     /// Those that the process has, and those that were opened for the change.
     sockets: Sockets,
-    /// The refused versions of sites that have guards.
+    /// The refused versions of sites.
     closed: Vec<Service>,
 }
 
@@ -71,7 +71,7 @@ impl Change {
         }
         for name in change.refused() {
             change.guard(&name, &catalog, table);
-            let refused = catalog.services.get(&name).filter(|service| service.is_site() && service.has_guards());
+            let refused = catalog.services.get(&name).filter(|service| service.is_site());
             change.closed.extend(refused.cloned());
         }
         change

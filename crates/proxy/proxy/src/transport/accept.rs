@@ -69,7 +69,7 @@ async fn handshake(socket: TcpStream, client: &mut Client, served: &Served, work
         None => served,
         Some((None, name)) => {
             hello.refuse();
-            return Err(io::Error::other(format!("no site has the name {name:?}")));
+            return Err(io::Error::other(format!("no site that is in force has the name {name:?}")));
         }
         Some((Some(site), server_name)) => {
             let client_ca = site.service.tls.as_ref().and_then(|tls| tls.client_ca.clone());
@@ -154,6 +154,12 @@ impl Acceptor {
                 Ok(Some(Shown { acceptor, identities }))
             })?;
         Ok(Some(Self { settings, credentials: Arc::new(credentials), automatic }))
+    }
+
+    /// The first of these hosts that none of its files has a certificate for, unless it orders one.
+    pub(crate) fn lacking<'h>(&self, hosts: &'h [String]) -> Option<&'h String> {
+        let is_lacking = |name: &str| !self.shows_both(name, name.as_bytes());
+        hosts.iter().find(|host| self.automatic.is_none() && is_lacking(&host.replace('*', "any")))
     }
 
     /// Whether a certificate for the name of a handshake is also valid for `host`.

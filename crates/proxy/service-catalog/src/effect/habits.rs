@@ -11,6 +11,12 @@ const COMPARED_MAX: usize = 16;
 
 pub(super) fn of_service(service: &Service, notes: &mut Notes<'_>) {
     of_rules("rules", &service.rules, notes);
+    if service.is_site() && service.tls.is_none() && service.listen.iter().any(|address| address.port == 443) {
+        notes.warn(
+            "listen",
+            "it serves port 443 without TLS: add tls = {} for an automatic certificate, or remove `listen`",
+        );
+    }
     for (route, number) in service.routes.iter().zip(1..) {
         let key = format!("routes.{number}");
         of_rules(&key, &route.rules, notes);

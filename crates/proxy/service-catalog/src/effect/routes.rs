@@ -72,7 +72,9 @@ pub(super) fn of_service(name: &str, service: &Service, catalog: &Catalog, scope
         return; // none of its routes is followed, which has a warning of its own
     }
     for (_, to) in service.asked().filter(|(rule, _)| *rule == "mirror") {
-        if catalog.services.get(to).is_some_and(Service::has_guards) {
+        if to == name {
+            notes.warn("rules", "mirror names this service, so its targets get each request twice: name another");
+        } else if catalog.services.get(to).is_some_and(Service::has_guards) {
             notes.warn("rules", format!("mirror sends nothing, since {to} has guards: name a service without any"));
         }
     }
@@ -104,6 +106,11 @@ pub(super) fn of_service(name: &str, service: &Service, catalog: &Catalog, scope
         {
             let why = format!("it never matches, since {header} is believed only from `trusted_proxies`: list them");
             if restricts(&route.rules) { notes.refuse(&key, why) } else { notes.warn(&key, why) }
+        } else if let Some(host) = route.host.iter().find(|host| service.is_site() && !may_get(service, host)) {
+            let why = format!("it never gets a request for {host}: add that to the site's `hosts`, or remove it here");
+            if restricts(&route.rules) { notes.refuse(&key, why) } else { notes.warn(&key, why) }
+        } else if let Some(host) = route.host.iter().find(|host| lacks_certificate(service, host)) {
+            notes.warn(&key, format!("the certificate will lack {host}: add it to tls.acme.domains"));
         } else if service.rules.always_answers() && !is_answered && route.destinations().next().is_some() {
             let why =
                 "it reaches no target, since this service's rules answer every request: move them to a last route";
@@ -113,6 +120,21 @@ pub(super) fn of_service(name: &str, service: &Service, catalog: &Catalog, scope
             of_destination(&key, service, other, scope, notes);
         }
     }
+}
+
+/// Whether some name is both a host of the site and that of a route. As a name, `*.a.test` is below the same wildcards as all that it stands for.
+fn may_get(site: &Service, host: &str) -> bool {
+    let with_hosts = |host| Route { host, ..Route::default() };
+    let route = with_hosts(vec![host.to_owned()]);
+    with_hosts(site.hosts.clone()).has_host(host.as_bytes())
+        || site.hosts.iter().any(|own| route.has_host(own.as_bytes()))
+}
+
+fn lacks_certificate(service: &Service, host: &str) -> bool {
+    let acme = service.tls.as_ref().filter(|tls| tls.certificates.is_empty()).and_then(|tls| tls.acme.as_ref());
+    let wildcard = host.split_once('.').map(|(_, parent)| format!("*.{parent}")).unwrap_or_default();
+    let covers = |domain: &String| domain.eq_ignore_ascii_case(host) || domain.eq_ignore_ascii_case(&wildcard);
+    !host.starts_with('*') && acme.is_some_and(|acme| !acme.domains.is_empty() && !acme.domains.iter().any(covers))
 }
 
 fn of_destination(key: &str, entry: &Service, (to, other): (&str, &Service), scope: Scope, notes: &mut Notes<'_>) {

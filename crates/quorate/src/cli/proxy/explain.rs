@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow, bail};
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, Request, Uri};
-use quorate_command_line::{Line, Remote, facts};
+use quorate_command_line::{Line, Remote, aside, facts};
 use quorate_control_plane::SERVICES_PATH;
-use quorate_proxy::explain::{Destination, Way, explain};
+use quorate_proxy::explain::{Destination, Way, explain, problem_of};
 use quorate_service_catalog::stored::{ServiceList, ServiceRow};
 use quorate_service_catalog::{Catalog, FILE_BYTES_MAX, File, ListenAddress, ProxySettings, Rules, Service, Target};
 use serde_json::json;
@@ -55,8 +55,22 @@ pub(super) async fn run(remote: &Remote, args: &ExplainArgs) -> anyhow::Result<(
             setting.clone_from(flag);
         }
     }
+    let has_usual_ports = |service: &Service| service.is_site() && service.listen.is_empty();
+    let is_other_port = |port| settings.https.iter().chain(&settings.http).all(|address| address.port != port);
+    if args.config.is_none()
+        && catalog.services.values().any(has_usual_ports)
+        && request.uri.port_u16().is_some_and(is_other_port)
+    {
+        aside(
+            "note: sites without `listen` are taken to be on other ports. If the proxies have --https or --http, give those here too",
+        );
+    }
     catalog.complete(&settings);
     let ways = explain(&catalog, &request).map_err(|why| anyhow!(why))?;
+    let of_file = ways.iter().filter_map(|way| way.service.as_ref()).filter(|_| args.config.is_some());
+    for problem in of_file.filter_map(|name| problem_of(name, &catalog.services[name])) {
+        aside(&format!("warning: a proxy on this machine would refuse it: {problem}"));
+    }
     let all_lines = || Vec::from_iter(ways.iter().flat_map(|way| lines(way, &request)));
     remote.output.print(&json!({ "ways": ways }), all_lines)
 }

@@ -193,7 +193,8 @@ pub(super) fn summary(settings: &Value) -> [String; 3] {
     [
         match (joined("listen"), joined("hosts")) {
             (Some(listen), Some(hosts)) => format!("{listen} for {hosts}"),
-            (listen, hosts) => listen.or(hosts).unwrap_or_else(|| "-".to_owned()),
+            (None, Some(hosts)) => format!("https://{hosts}"),
+            (listen, None) => listen.unwrap_or_else(|| "-".to_owned()),
         },
         word("protocol", "http"),
         word("policy", "round-robin"),
