@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all, select_all};
@@ -37,7 +39,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) async fn start(services: Services, duration: Duration, until: Option<Awaited>) -> Result<TraceRow, Refused> {
     let frontend = services.frontend();
     let began_ms = clock::wall_ms();
-    let id = format!("{}-{began_ms}", frontend.cluster.me().0);
+    let id = format!("{}-{}", frontend.cluster.me().0, unused_number(began_ms));
     let node_count = frontend.topology.other_nodes().len() + 1;
     let steps_max = NODE_STEPS_MAX.min(STEPS_MAX / node_count);
     let question = Start { id: id.clone(), steps_max, duration, waits: until.is_some() };
@@ -46,10 +48,7 @@ pub(crate) async fn start(services: Services, duration: Duration, until: Option<
     let cursors = match cursors.collect::<Result<Vec<_>, _>>() {
         Ok(cursors) => cursors,
         Err(Occupied { id: other }) => {
-            // Within one millisecond, the other recording has the same id.
-            if other != id {
-                ask_all(&services, Forget(id), SWITCH_TIMEOUT).await;
-            }
+            ask_all(&services, Forget(id), SWITCH_TIMEOUT).await;
             let why = format!("trace {other} is being recorded: wait for it, or end it with `quorate trace stop`");
             return Err(Refused::conflict(why));
         }
@@ -65,6 +64,13 @@ pub(crate) async fn start(services: Services, duration: Duration, until: Option<
         kept::expire(kept).await;
     });
     Ok(row)
+}
+
+/// The time, or the next number that no recording of this process has. A short recording begins and ends within a millisecond.
+fn unused_number(now_ms: u64) -> u64 {
+    static LAST: AtomicU64 = AtomicU64::new(0);
+    LAST.fetch_max(now_ms.saturating_sub(1), Relaxed);
+    LAST.fetch_add(1, Relaxed) + 1
 }
 
 /// Waits until the recording is to end.
@@ -145,4 +151,16 @@ async fn collect(services: &Services, node: NodeId, id: &str) -> Result<Part, Un
     let _ = ask(services, node, Forget(id.to_owned()), SWITCH_TIMEOUT).await; // else its lease runs out
     let now_ns = now_ns as i64;
     Ok(Part { node: node.0, extent, steps, offset_ns: asked_ns - now_ns..=answered_ns - now_ns })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recordings_of_one_millisecond_get_different_numbers() {
+        let now_ms = clock::wall_ms();
+        let [first, second] = [now_ms; 2].map(unused_number);
+        assert!(now_ms <= first && first < second);
+    }
 }
