@@ -6,12 +6,13 @@ import os
 import select
 import signal
 import socket
+import ssl
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
-from rig import Process
+from rig import Authority, Process
 
 from .echo import EchoFleet, accept, connect, connect_to, datagrams, echoes, host_of, hosts_of, listen, serve_tcp, serve_udp
 from .network import CLIENT, SERVICE, until
@@ -90,6 +91,32 @@ def test_a_failing_check_keeps_flows_away(lab, fleet):
     fleet.is_judged(host, "check")
     assert host.number not in hosts_of(lab, 40)
     Health.status = 200
+    fleet.spreads_over(host, *fleet.hosts)
+    assert host.stop() == 0
+
+
+def test_a_check_over_https_names_its_host(lab, fleet):
+    class Health(BaseHTTPRequestHandler):
+        healthy_host = None
+
+        def do_GET(self):
+            self.send_response_only(200 if self.headers["Host"] == Health.healthy_host == names[-1] else 404)
+            self.end_headers()
+
+    ca, context, names = Authority(lab.home / "ca", "checks"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), []
+    ca.issue("server")
+    context.load_cert_chain(ca.cert("server"), ca.key("server"))
+    context.sni_callback = lambda _socket, name, _context: names.append(name)
+    host = lab.prepare("host-agent", f"{fleet.host_flags} --check https://localhost/health --check-host shop.test")
+    with host.inside():
+        server = HTTPServer(("127.0.0.1", 443), Health)
+    server.socket = context.wrap_socket(server.socket, server_side=True)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    serve_tcp(host)
+    lab.start(host)
+    lab.settle()
+    fleet.is_judged(host, "check")
+    Health.healthy_host = "shop.test"
     fleet.spreads_over(host, *fleet.hosts)
     assert host.stop() == 0
 

@@ -5,7 +5,9 @@ Each test has a fleet of its own, and they share the router.
 
 from __future__ import annotations
 
+import fcntl
 import json
+import select
 import socket
 import time
 
@@ -192,6 +194,37 @@ def test_a_udp_server_on_another_port_of_its_host_is_fit_and_keeps_its_route_whi
     lab.quorate(f"jlb drain {host.address}")
     time.sleep(1.5)  # a useless route goes after 0.5 s
     assert fleet.report(fleet.ingress)["announced"] == [SERVICE] and host_of(flow) == host.number
+
+
+@pytest.mark.parametrize("path", ["user-space", "generic-xdp"])
+def test_a_udp_sender_that_never_pauses_leaves_a_server_that_has_ended(lab, path):
+    fleet = EchoFleet(lab, path=path, host_flags=f"--serve {SERVICE}:514/udp")
+    ending, staying = fleet.hosts
+    with ending.socket(kind=socket.SOCK_DGRAM) as server, lab.client.socket(kind=socket.SOCK_DGRAM) as sender:
+        server.bind((SERVICE, 514))
+        until("it is fit", lambda: fleet.report(ending)["unfit"] == {})
+        arrives = lambda at: sender.sendto(b"line", (SERVICE, 514)) and select.select([at], [], [], 0.1)[0]
+        until("the first server gets the lines", lambda: arrives(server))
+        with staying.socket(kind=socket.SOCK_DGRAM) as other:
+            other.bind((SERVICE, 514))
+            until("the other is fit", lambda: fleet.report(staying)["unfit"] == {})
+            assert not any(arrives(other) for _ in range(15))
+            server.close()
+            until("the other server gets the lines", lambda: arrives(other), patience_s=30)
+
+
+def test_a_busy_lock_does_not_cost_a_machine_its_state_file(lab):
+    fleet = EchoFleet(lab, hosts=1, host_flags=f"--serve {SERVICE}:80 --state {lab.home}/state")
+    [host] = fleet.hosts
+    file = lab.home / f"state/fleet-{host.address}.json"
+    until("it has a state file", file.exists)
+    with open(file.with_name(f".{file.name}.lock")) as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        before = file.read_text()
+        lab.quorate(f"jlb set {host.address} --weight 7")
+        host.says("so this role waits")
+        assert file.read_text() == before
+    until("the change is stored", lambda: file.read_text() != before)
 
 
 def test_flows_open_at_once_after_a_death_in_a_fleet_of_trackers_only(lab):

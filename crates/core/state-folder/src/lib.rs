@@ -73,12 +73,16 @@ impl StateFolder {
             TryLockError::WouldBlock => io::ErrorKind::WouldBlock.into(),
             TryLockError::Error(error) => error,
         })?;
-        let next = self.path.join(format!(".{name}.next"));
-        let mut file = open(&next)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        fs::rename(next, self.path.join(name))?;
-        File::open(&self.path)?.sync_all()
+        let write = || {
+            let next = self.path.join(format!(".{name}.next"));
+            let mut file = open(&next)?;
+            file.write_all(content)?;
+            file.sync_all()?;
+            fs::rename(next, self.path.join(name))?;
+            File::open(&self.path)?.sync_all()
+        };
+        // Closing the file would not do: a child that this process has forked meanwhile has the lock too, until it runs its program.
+        write().and(turn.unlock())
     }
 
     /// Removes a file durably, if there is one.

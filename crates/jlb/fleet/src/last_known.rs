@@ -19,11 +19,13 @@ use quorate_state_folder::StateFolder;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// Twice the largest fleet.
 const FILE_BYTES_MAX: usize = 2 << 20;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The pause while another process writes the file, as one that this process replaces may do.
+const BUSY_PAUSE: Duration = Duration::from_millis(20);
 
 /// The file of one machine.
 #[derive(Clone)]
@@ -67,19 +69,24 @@ impl LastKnown {
         if self.folder.is_none() {
             tracing::warn!("this role cannot start while the cluster is down: say --state FOLDER");
         }
+        let mut busy_since = None;
         loop {
             let next = wanted.borrow_and_update().clone();
             if let Some((fleet, memory)) = next {
                 let (own, revision, written) = (self.clone(), fleet.revision, memory.clone());
                 let outcome = spawn_blocking(move || own.write_or_remove(&fleet, &written)).await;
                 if let Err(error) = outcome.unwrap_or_else(|panic| Err(panic.into())) {
-                    tracing::error!(
-                        "can neither write nor remove {}, so this role waits: {error}. See --state",
-                        self.name
-                    );
+                    if error.kind() == io::ErrorKind::WouldBlock
+                        && busy_since.get_or_insert_with(Instant::now).elapsed() < RETRY_PAUSE
+                    {
+                        sleep(BUSY_PAUSE).await;
+                        continue;
+                    }
+                    tracing::error!("cannot replace {}, so this role waits: {error}. See --state", self.name);
                     sleep(RETRY_PAUSE).await;
                     continue;
                 }
+                busy_since = None;
                 datapath.remembered(memory).await;
                 remembered.send_replace(revision);
             }
@@ -93,6 +100,9 @@ impl LastKnown {
         let Some(folder) = &self.folder else { return Ok(()) };
         let content = Content { fleet: serde_json::to_value(fleet)?, memory: memory.to_bytes().into() };
         folder.replace(&self.name, &serde_json::to_vec(&content)?).or_else(|error| {
+            if error.kind() == io::ErrorKind::WouldBlock {
+                return Err(error);
+            }
             let path = folder.path().display();
             tracing::warn!(
                 "this role cannot start while the cluster is down, since it cannot write to {path}: {error}"

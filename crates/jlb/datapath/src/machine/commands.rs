@@ -91,7 +91,7 @@ impl RunningRoles {
     }
 
     fn sweep(&mut self, connected: BTreeSet<ServiceAddress>) {
-        let swept = self.expiry.sweep();
+        let swept = self.expiry.sweep(|service| self.host.as_ref().is_some_and(|host| host.has_lost_server(service)));
         if let Some(maps) = self.kernel.maps() {
             swept.doubted.iter().for_each(|flow| maps.park(flow));
         }

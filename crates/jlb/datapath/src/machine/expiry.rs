@@ -1,4 +1,4 @@
-//! When the flows of a host end: a TCP flow when its socket is gone, a UDP flow when its client has been silent.
+//! When the flows of a host end: a TCP flow when its socket is gone, a UDP flow when its client has been silent or its server is gone.
 //!
 //! XDP tells nobody of the packets that it delivers. So a flow that seems over is first only taken from XDP. Its next packet then comes
 //! through user space and puts it back, and the flow is closed only if none comes.
@@ -64,11 +64,16 @@ impl Expiry {
         self.flows.get_mut(flow).is_some_and(|life| std::mem::take(&mut life.quiet_sweeps) >= limit / 2)
     }
 
-    pub fn sweep(&mut self) -> Swept {
+    /// `is_gone` says whether the server of a UDP service has closed its socket. A sender that never pauses would stay with it for ever.
+    pub fn sweep(&mut self, is_gone: impl Fn(&ServiceAddress) -> bool) -> Swept {
         let mut swept = Swept::default();
         for (flow, life) in &mut self.flows {
             life.quiet_sweeps += 1;
             if flow.service.transport == Transport::Udp {
+                if is_gone(&flow.service) {
+                    swept.ended.push(*flow);
+                    continue;
+                }
                 swept.talking.insert(flow.service);
             }
             let limit = limit(flow, self.udp_sweeps);
@@ -95,11 +100,11 @@ mod tests {
         let (flow, mut expiry) = (Flow { client: service.ip, client_port: 1, service }, Expiry::new(SWEEP));
         expiry.add(flow, 0);
         for _ in 0..2 {
-            assert_eq!(expiry.sweep(), Swept { talking: [service].into(), ..Swept::default() });
-            assert_eq!(expiry.sweep().doubted, [flow]);
-            assert_eq!(expiry.sweep(), Swept { talking: [service].into(), ..Swept::default() });
+            assert_eq!(expiry.sweep(|_| false), Swept { talking: [service].into(), ..Swept::default() });
+            assert_eq!(expiry.sweep(|_| false).doubted, [flow]);
+            assert_eq!(expiry.sweep(|_| false), Swept { talking: [service].into(), ..Swept::default() });
             assert!(expiry.on_life(&flow) && !expiry.on_life(&flow));
         }
-        assert_eq!([(); 4].map(|()| expiry.sweep().ended.len()), [0, 0, 0, 1]);
+        assert_eq!([(); 4].map(|()| expiry.sweep(|_| false).ended.len()), [0, 0, 0, 1]);
     }
 }

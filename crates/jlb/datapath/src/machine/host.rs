@@ -95,6 +95,11 @@ impl Host {
         }
     }
 
+    /// Whether a service had a socket here, and has none. A server that was never seen may be behind DNAT and a firewall, and work.
+    pub fn has_lost_server(&self, service: &ServiceAddress) -> bool {
+        self.unfit.get(service) == Some(&Reason::NotListening) && self.knocks.had_listener(service)
+    }
+
     /// A host that has flows is warm.
     pub fn skip_slow_start(&mut self) {
         self.start = Start::Over;

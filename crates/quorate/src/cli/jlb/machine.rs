@@ -91,9 +91,12 @@ pub struct MachineArgs {
     /// For how long the weight of a host without flows grows from a tenth.
     #[arg(long, default_value = "10s", value_parser = duration::parse, help_heading = "Host agent")]
     slow_start: Duration,
-    /// A health check, like `http://127.0.0.1:8080/health` or `tcp://127.0.0.1:5432`. With SERVICE= in front it is for one service only.
+    /// A health check, like `http://127.0.0.1:8080/health`, `https://localhost/health` or `tcp://127.0.0.1:5432`. With SERVICE= in front it is for one service only.
     #[arg(long, value_name = "URL", help_heading = "Host agent")]
     check: Vec<Check>,
+    /// The name that checks ask for, in Host and in TLS [default: that of their URL].
+    #[arg(long, value_name = "NAME", requires = "check", help_heading = "Host agent")]
+    check_host: Option<http::uri::Authority>,
     /// A server whose cores or quota are used up to so many percent wants no new flows; 0 ignores the CPU.
     #[arg(long, value_name = "PERCENT", default_value_t = 90, value_parser = value_parser!(u32).range(0..=100), help_heading = "Host agent")]
     cpu_max: u32,
@@ -183,7 +186,7 @@ impl MachineArgs {
             slow_start: self.slow_start,
             cpu_max: Some(self.cpu_max).filter(|percent| *percent > 0),
             queue_max: self.queue_max.unwrap_or(u32::MAX),
-            checks: self.check.clone(),
+            checks: self.check.iter().map(|check| check.clone().asking_for(self.check_host.clone())).collect(),
             affinity: self.affinity,
         };
         let (devices, probe_every) = (self.devices.clone(), Some(self.probe_every).filter(|every| !every.is_zero()));
