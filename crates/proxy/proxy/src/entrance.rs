@@ -98,7 +98,7 @@ impl Entrance {
         self.sites.find(name).is_some_and(Option::is_none)
     }
 
-    /// Who listens here, for the log.
+    /// The name that the log gives to the owner of this listener.
     pub fn owner(&self) -> &str {
         if *self.default.name == *NO_SITE { "a site" } else { &self.default.name }
     }

@@ -116,7 +116,7 @@ impl<'a> Haproxy<'a, '_> {
         // Unlike `set-src`, removing the header does not change whom `src` means. So a guard would now see other addresses.
         let has_src = |line: &Directive| !std::ptr::eq(line, rule.line) && line.words.iter().any(|word| word == "src");
         let is_own = section.own.name() != "backend";
-        // A guard that runs before `set-src` sees the address of the connection, which the proxy's guards no longer would.
+        // A guard before `set-src` sees the address of the connection, but the proxy's guards see the one that is set.
         let is_earlier_guard = |line: &Directive| {
             let is_earlier = line.name() == "tcp-request" || line.origin.line < rule.line.origin.line;
             let decides = line.words.iter().take(3).any(|word| is_among(word, DECIDING));

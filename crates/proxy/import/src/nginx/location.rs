@@ -152,7 +152,7 @@ impl<'a> Nginx<'a, '_> {
                 "if" => {
                     let (condition, own) = self.condition(scope, directive);
                     let inner = self.rewriting(&scope.with(directive), own.or(groups.clone()))?;
-                    // Whoever reads a variable that is set here meets the condition again.
+                    // A directive that reads a variable set here meets the condition again.
                     if inner.is_empty() {
                         continue;
                     }
