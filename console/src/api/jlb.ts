@@ -8,11 +8,14 @@ import type * as api from "./schema";
 export const FLEET_KEY = fromText("quorate/jlb/fleet");
 
 export type Traffic = api.JlbTraffic;
-export type Report = api.JlbReport;
+/** A node of an earlier release sends neither `held` nor a service's `name` and `held_by`. */
+export type Report = Omit<api.JlbReport, "held"> & { held?: string[] };
 /** A host that is drained and away has only these members. */
-export type Machine = Pick<api.JlbMachine, "address" | "roles" | "services" | "draining" | "state" | "report">;
-export type Service = api.JlbService;
-export type Fleet = api.FleetStatus;
+export type Machine = Pick<api.JlbMachine, "address" | "roles" | "services" | "draining" | "state"> & {
+  report: Report | null;
+};
+export type Service = Omit<api.JlbService, "name" | "held_by"> & { name?: string | null; held_by?: string[] };
+export type Fleet = Omit<api.FleetStatus, "machines" | "services"> & { machines: Machine[]; services: Service[] };
 
 export interface MeasuredFleet extends Fleet {
   /** By `performance.now()`. */

@@ -4,7 +4,7 @@ import { loadWay, type Sighting, type Way } from "../../api/jlb";
 import { clock } from "../../format";
 import { Card, Loaded, Notice } from "../../parts/basics";
 import { TextFilter } from "../../parts/filter";
-import { usePoll } from "../../poll";
+import { type Polled, usePoll } from "../../poll";
 import { route } from "../../route";
 import { useStore } from "../../store";
 
@@ -18,10 +18,21 @@ const STAGES = [
   ["host", "host"],
 ];
 
-export function Flow() {
+export interface Lookup {
+  client: string;
+  isClient: boolean;
+  polled: Polled<Way>;
+}
+
+/** Asks for the flows of the client that the page's address names. */
+export function useLookup(): Lookup {
   const client = useStore(route).query.get("client")?.trim() ?? "";
   const isClient = CLIENT.test(client);
   const polled = usePoll(client, 2000, isClient ? (signal) => loadWay(client, signal) : undefined);
+  return { client, isClient, polled };
+}
+
+export function Flow({ client, isClient, polled }: Lookup) {
   return (
     <Card title="The way of a flow" tools={<TextFilter name="client" label="Client" hint={EXAMPLE} />}>
       {isClient ? (

@@ -1,4 +1,4 @@
-// The fleet of JLB: its machines with their load, what they drop, and the way of one flow.
+// The fleet of JLB: its picture, its machines with their load, what they drop, and the way of one flow.
 
 import { FLEET_KEY, loadFleet, type MeasuredFleet } from "../../api/jlb";
 import type { User } from "../../api/user";
@@ -7,8 +7,9 @@ import { Badge, Card, Empty, Loaded, Notice, Page, Table } from "../../parts/bas
 import { Pager, useSlices } from "../../parts/pager";
 import { usePoll } from "../../poll";
 import { link } from "../../route";
-import { Flow } from "./flow";
+import { Flow, useLookup } from "./flow";
 import { Machines, perSecond } from "./machines";
+import { Picture } from "./picture";
 
 const PROBLEMS_SHOWN_MAX = 5;
 
@@ -47,6 +48,7 @@ export function JlbPage({ user }: { user: User }) {
 }
 
 function FleetView({ user, fleet }: { user: User; fleet: MeasuredFleet }) {
+  const lookup = useLookup();
   if (fleet.revision === 0) {
     return (
       <div class="card">
@@ -67,8 +69,9 @@ function FleetView({ user, fleet }: { user: User; fleet: MeasuredFleet }) {
           {further > 0 && <p>and {count(further, "more problem")}</p>}
         </Notice>
       )}
+      <Picture fleet={fleet} way={lookup.polled.value} />
+      <Flow {...lookup} />
       <Machines user={user} fleet={fleet} />
-      <Flow />
       <Services fleet={fleet} />
       <Drops fleet={fleet} />
     </>
@@ -84,6 +87,8 @@ function Services({ fleet: { services, rates } }: { fleet: MeasuredFleet }) {
         label="services"
         columns={[
           "Service",
+          "Name",
+          "Held by",
           "#Hosts for new flows",
           "#Fit",
           "#Announced by",
@@ -93,13 +98,20 @@ function Services({ fleet: { services, rates } }: { fleet: MeasuredFleet }) {
           "#Packets in",
         ]}
       >
-        {shown.map(({ service, hosts, fit_hosts, announced_by, probe, traffic }) => {
+        {shown.map(({ service, name, held_by = [], hosts, fit_hosts, announced_by, probe, traffic }) => {
           const bytes = rates.get(`bytes ${service}`);
           return (
             <tr key={service}>
               <th scope="row" class="mono">
                 {service}
               </th>
+              <td>{name ?? "–"}</td>
+              <td class="mono">
+                {held_by.length === 0 && "–"}
+                {held_by.map((machine) => (
+                  <div key={machine}>{held_by.length > 1 ? <Badge tone="warning">{machine}</Badge> : machine}</div>
+                ))}
+              </td>
               <td class="number">{hosts || <Badge tone="error">none</Badge>}</td>
               <td class="number">{fit_hosts === 0 ? <Badge tone="error">none</Badge> : fit_hosts}</td>
               <td class="number">{announced_by}</td>

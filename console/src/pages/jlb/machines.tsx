@@ -9,8 +9,8 @@ import { TextFilter } from "../../parts/filter";
 import { Pager, useSlices } from "../../parts/pager";
 import { route } from "../../route";
 import { useStore } from "../../store";
+import { byFirstRole, toneOf, unfitReasons } from "./topology";
 
-const ROLES = ["ingress", "tracker", "host-agent", "egress"];
 const COLUMNS = [
   "Machine",
   "State",
@@ -29,9 +29,8 @@ export const perSecond = (rate: number | undefined) => (rate === undefined ? "â€
 
 export function Machines({ user, fleet }: { user: User; fleet: MeasuredFleet }) {
   const filter = useStore(route).query.get("machine") ?? "";
-  const place = ({ roles }: Machine) => ROLES.findIndex((role) => roles.includes(role));
   const away = fleet.away.map((address) => ({ address, roles: [], draining: true, state: "away", report: null }));
-  const all: Machine[] = [...fleet.machines.toSorted((one, other) => place(one) - place(other)), ...away];
+  const all: Machine[] = [...fleet.machines.toSorted(byFirstRole), ...away];
   const matches = ({ address, roles, state, services }: Machine) =>
     `${[address, roles, state, services]}`.includes(filter);
   const { shown, ...pager } = useSlices(filter, all.filter(matches));
@@ -58,7 +57,6 @@ export function Machines({ user, fleet }: { user: User; fleet: MeasuredFleet }) 
 
 function MachineRow({ machine, rate, lacks }: { machine: Machine; rate?: number; lacks?: string }) {
   const { address, roles, state, report } = machine;
-  const tone = { up: "good", "no answer": "error", draining: "info", away: "plain" } as const;
   const dropped = Object.values(report?.dropped ?? {}).reduce<bigint>((sum, one) => sum + BigInt(one), 0n);
   const rejections = Object.entries(report?.rejections ?? {});
   const flows = Object.entries(report?.flows ?? {});
@@ -68,15 +66,15 @@ function MachineRow({ machine, rate, lacks }: { machine: Machine; rate?: number;
         {address}
       </th>
       <td>
-        <Badge tone={tone[state as keyof typeof tone] ?? "warning"}>{state}</Badge>{" "}
+        <Badge tone={toneOf(state)}>{state}</Badge>{" "}
         {machine.draining && state !== "draining" && <Badge tone="info">drained</Badge>}
-        {[...new Set(Object.values(report?.unfit ?? {}))].map((reason) => (
+        {unfitReasons(machine).map((reason) => (
           <Badge key={reason} tone="warning">
-            {reason.replace("_", " ")}
+            {reason}
           </Badge>
         ))}
       </td>
-      <td title={machine.services?.join(", ")}>{roles.join(", ")}</td>
+      <td title={machine.services?.join(", ")}>{roles.join(", ") || <span class="quiet">none</span>}</td>
       <td class="quiet">
         {report?.path}
         {report?.path_notes?.map((note) => (
