@@ -35,6 +35,7 @@ install -D --strip "$binary" $root/usr/bin/quorate
 install -D -m 644 -t $root/lib/systemd/system "$here"/*.service
 install -D -m 600 "$here/default" $root/etc/default/quorate # both may get secrets
 install -D -m 600 "$here/default-jlb" $root/etc/default/quorate-jlb
+install -d $root/etc/quorate # so that jlb.toml can be copied to a new machine
 install -D -m 644 -t $share/quorate "$here/../quorate.toml" "$here"/../monitoring/{,proxy-,jlb-}{rules.yml,dashboard.json} "$here"/../routing/*.conf
 put $share/doc/quorate/copyright <"$here/copyright"
 put $share/doc/quorate/console-licenses.txt <"$here/../../crates/api/console/dist/licenses.txt"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
@@ -37,11 +38,16 @@ def has_its_data() -> None:
     until("the key can be read", lambda: sh("quorate get greeting --print-value-only || true") == "hello")
 
 
+def holders_of_jlb() -> list[str]:
+    status = json.loads(sh("quorate jlb status --output json || true") or '{"services": []}')
+    return [holder for service in status["services"] for holder in service["held_by"]]
+
+
 def test_it_installs_without_starting() -> None:
     sh(INSTALL)
     assert unit("ActiveState") == "inactive"
     assert sh("stat -c %a /etc/default/quorate") == "600"
-    assert sh("systemd-analyze verify --man=no quorate.service quorate-proxy.service 2>&1") == ""
+    assert sh("systemd-analyze verify --man=no quorate.service quorate-proxy.service quorate-jlb.service 2>&1") == ""
     assert "found" in sh("zcat /usr/share/man/man1/quorate-serve.1.gz")
     sh("source /usr/share/bash-completion/completions/quorate; complete -p quorate")
 
@@ -64,6 +70,18 @@ def test_a_role_of_jlb_joins_restarts_and_leaves() -> None:
         sh(f"for _ in $(seq 100); do (($(quorate events --kind jlb.joined | grep -c 10.0.0.5) == {times})) && exit; sleep 0.1; done; false")
     sh("systemctl stop quorate-jlb@tracker")
     assert "10.0.0.5" not in sh("quorate jlb status")
+
+
+def test_a_machine_of_jlb_runs_from_its_file_and_holds_its_address() -> None:
+    sh("""echo 'QUORATE_JLB_ARGS=""' >> /etc/default/quorate-jlb""")
+    sh("quorate jlb init --machines 10.0.0.5 --serve 10.0.0.100:80")
+    sh("systemd-run --collect --unit greeter quorate jlb greet trial")
+    for verb in ("enable --now", "restart"):
+        sh(f"systemctl {verb} quorate-jlb")
+        until("the machine holds the address", lambda: holders_of_jlb() == ["10.0.0.5"])
+    sh("systemctl stop quorate-jlb greeter")
+    assert sh("systemctl show quorate-jlb --value --property Result") == "success"
+    sh("quorate jlb clean; rm /etc/quorate/jlb.toml")
 
 
 def test_it_is_restarted_by_the_watchdog() -> None:
