@@ -28,8 +28,8 @@ def serve(lab: Lab, host: Machine) -> None:
 class Traffic:
     """Lasting connections that each ask once in an interval, and new ones."""
 
-    def __init__(self, lab: Lab, connections: int, interval_s: float, new_per_second: int) -> None:
-        command = [*lab.client.enter, program(lab, "traffic"), "ask", SERVICE, str(connections), str(interval_s), str(new_per_second)]
+    def __init__(self, lab: Lab, connections: int, interval_s: float, new_per_second: int, service: str = SERVICE) -> None:
+        command = [*lab.client.enter, program(lab, "traffic"), "ask", service, str(connections), str(interval_s), str(new_per_second)]
         self.process = lab.run("clients", command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1)
         assert self.process.popen.stdout.readline() == "ready\n"
         opened = self.tally()["lasting"]

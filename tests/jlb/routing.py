@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import dataclasses
 import json
+import re
 import socket
 import time
 from collections.abc import Callable
@@ -11,15 +13,32 @@ from rig import ROOT, Process, run
 from rig.programs import from_debian
 
 from .network import SERVICE, Lab, Machine, shell, until
+from .switch import ROUTER, ROUTER6, SwitchMachine
 
 SHIPPED = ROOT / "packaging/routing"
 FRR = "/usr/lib/frr"
 RTMGRP_IPV4_ROUTE = 0x40
 
 
+@dataclasses.dataclass
+class Uplink:
+    """The addresses between an ingress and the router, besides `Machine.address`."""
+
+    router: str
+    router6: str
+    ingress6: str
+
+
+def uplink_of(ingress: Machine) -> Uplink:
+    if isinstance(ingress, SwitchMachine):
+        return Uplink(ROUTER, ROUTER6, ingress.address6)
+    return Uplink(f"10.90.{ingress.number}.1", f"2001:db8:{ingress.number}::1", f"2001:db8:{ingress.number}::2")
+
+
 def filled_in(name: str, ingress: Machine) -> str:
+    uplink = uplink_of(ingress)
     text = (SHIPPED / name).read_text()
-    for example, own in (("10.0.0.2", ingress.address), ("10.0.0.1", f"10.90.{ingress.number}.1"), ("2001:db8::1", f"2001:db8:{ingress.number}::1")):
+    for example, own in (("10.0.0.2", ingress.address), ("10.0.0.1", uplink.router), ("2001:db8::1", uplink.router6)):
         text = text.replace(example, own)
     return text
 
@@ -58,7 +77,7 @@ def learn_routes(lab: Lab, ingresses: list[Machine], *, has_bfd: bool) -> None:
     if has_bfd:
         config += 'protocol bfd { interface "*" { interval 100 ms; multiplier 3; }; }'
     for ingress in ingresses:
-        for family, address in (("ipv4", ingress.address), ("ipv6", f"2001:db8:{ingress.number}::2")):
+        for family, address in (("ipv4", ingress.address), ("ipv6", uplink_of(ingress).ingress6)):
             config += f"""
                 protocol bgp {{ local as 65000; neighbor {address} as 65001; passive; bfd {"on" if has_bfd else "off"}; error wait time 1, 2;
                                 {family} {{ import all; export none; }}; }}"""
@@ -68,7 +87,13 @@ def learn_routes(lab: Lab, ingresses: list[Machine], *, has_bfd: bool) -> None:
 def next_hops(service: str = SERVICE) -> set[int]:
     """The numbers of the machines to which the router sends the service's packets."""
     routes = json.loads(shell(f"ip -json {'-6' if ':' in service else '-4'} route show {service}"))
-    return {int(hop["dev"].split("-")[1]) for route in routes for hop in route.get("nexthops", [route])}
+    return {number_of(hop) for route in routes for hop in route.get("nexthops", [route])}
+
+
+def number_of(hop: dict[str, str]) -> int:
+    """A machine's number ends the name of its cable, and on the switch its address."""
+    name = hop["gateway"] if hop["dev"] == "switch" else hop["dev"]
+    return int(re.split(r"[-.:]", name)[-1])
 
 
 def routes_to(*ingresses: Machine, service: str = SERVICE) -> None:
