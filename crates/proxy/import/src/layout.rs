@@ -119,7 +119,8 @@ fn either(one: &Pairs, other: &Pairs) -> Option<String> {
         let value = text::get(pairs, "pattern").filter(|value| value.starts_with('\'') || !value.contains('\\'))?;
         value.get(1..value.len() - 1)
     });
-    let (first, second) = (first?, second?);
+    let first = first?;
+    let second = second?;
     let second = if first.starts_with("(?i)") { second.strip_prefix("(?i)")? } else { second };
     let both = format!("{first}|{second}");
     let has_flags = both.trim_start_matches("(?i)").replace("(?:", "").contains("(?");

@@ -201,7 +201,8 @@ fn shaped(method: &str, value: &str, make: &dyn Fn(Shape, &str) -> Condition) ->
 
 /// HAProxy reads a header as a list with commas, of which any member may match.
 fn of_member(name: &str, shape: Shape, text: &str, case: Case) -> Condition {
-    let (start, end) = (r"(?:^|,\s*)", r"(?:\s*,|$)");
+    let start = r"(?:^|,\s*)";
+    let end = r"(?:\s*,|$)";
     let pattern = match shape {
         Shape::Exact => [start, &escape(text), end].concat(),
         Shape::Prefix => [start, &escape(text)].concat(),

@@ -382,7 +382,8 @@ impl<'a> Haproxy<'a, '_> {
 fn of_request_line(pattern: &str, to: &str) -> Option<(String, String)> {
     let forms = [("^([^ :]*) /", "\\1 /"), ("^([^ ]*) /", "\\1 /"), ("^([^ :]* /)", "\\1"), ("^([^ ]* /)", "\\1")];
     let (from, to) = forms.iter().find_map(|form| pattern.strip_prefix(form.0).zip(to.strip_prefix(form.1)))?;
-    let (from, to) = (from.strip_suffix("(.*)")?, to.strip_suffix("\\2")?);
+    let from = from.strip_suffix("(.*)")?;
+    let to = to.strip_suffix("\\2")?;
     (!from.contains(['(', ' '])).then(|| (format!("^/{from}(.*)"), format!("/{}{{1}}", literal(to))))
 }
 
