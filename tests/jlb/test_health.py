@@ -200,8 +200,8 @@ def test_an_agent_that_is_told_to_stop_drains_and_leaves(lab, fleet):
     assert host.address not in lab.reports() and lab.quorate("jlb status")["missing"] == []
 
 
-def test_a_server_hears_nothing_of_probes_and_knocks(lab, fleet):
-    host = lab.add("host-agent", f"--path user-space --serve {SERVICE}:84,{SERVICE}:84/udp")
+def test_a_server_hears_nothing_of_the_probes_of_ingresses_and_of_knocks(lab, fleet):
+    host = lab.add("host-agent", f"--path user-space --serve {SERVICE}:84,{SERVICE}:84/udp --probe-every 0s")
     lab.settle()
     with listen(host, 84) as listener, host.socket(kind=socket.SOCK_DGRAM) as datagram_server:
         datagram_server.bind((SERVICE, 84))

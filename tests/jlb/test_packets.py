@@ -333,7 +333,7 @@ def test_a_node_can_have_a_role_and_clean_removes_all(lab):
 def test_mistakes_are_explained(lab, fleet):
     for line, why in (
         ("host-agent", "--serve"), (f"host-agent --serve {SERVICE}", "port"), (f"tracker --serve {SERVICE}:80", "host-agent"),
-        (f"ingress --also host-agent --serve {SERVICE}:80", "cannot be an ingress"), ("tracker --address 10.90.250.2", "address of this machine"),
+        ("ingress --also host-agent", "--serve"), ("tracker --address 10.90.250.2", "address of this machine"),
         (f"host-agent --address {CLUSTER} --serve {fleet.trackers[0].address}:80", "address of a machine"), ("jlb drain 10.90.250.2", "no machine"),
         (f"jlb drain {fleet.trackers[0].address}", "no host"), ("jlb flow 192.0.2.99:1", "no machine knows"),
     ):

@@ -25,6 +25,7 @@ mod gossip_simulate;
 mod gossip_spread;
 mod gray_simulate;
 mod jlb;
+mod jlb_listed;
 mod linearizable;
 mod paxos_costs;
 mod paxos_explore;

@@ -40,7 +40,12 @@ struct RawEndpoints {
 impl Endpoints {
     /// The same credentials for one node.
     pub fn only(&self, address: &str) -> Self {
-        Self { addresses: vec![address.to_owned()], ..self.clone() }
+        self.others(vec![address.to_owned()])
+    }
+
+    /// The same credentials for other nodes.
+    pub fn others(&self, addresses: Vec<String>) -> Self {
+        Self { addresses, ..self.clone() }
     }
 }
 

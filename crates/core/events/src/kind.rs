@@ -219,4 +219,6 @@ kinds! {
     JlbWithdrawn "jlb.withdrawn" Warning;
     /// That ingress has the route again.
     JlbAnnounced "jlb.announced" Info;
+    /// An ingress has begun or ceased to answer for an address of its local network.
+    JlbHeld "jlb.held" Info;
 }

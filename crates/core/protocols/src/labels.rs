@@ -407,6 +407,12 @@ impl Labelled for jlb::LocalMessage {
             Self::Reply(packet) => of_flow("Reply :{}", packet.flow),
             Self::Close(flows) => Label::with("Close ×{}", [count(flows)]),
             Self::Dropped(_, packet_count) => Label::with("Dropped ×{}", [(*packet_count).into()]),
+            Self::Candidacy(_) => Label::new("Candidacy"),
+            Self::Agreed(fleet) => Label::with("Agreed c{}", [fleet.revision().stored]),
+            Self::Able(addresses) => Label::with("Able ×{}", [addresses.len() as u64]),
+            Self::Rival(..) => Label::new("Rival"),
+            Self::Ask(_) => Label::new("Ask"),
+            Self::Announce(_) => Label::new("Announce"),
         }
     }
 }
@@ -443,6 +449,11 @@ impl Labelled for jlb::PeerMessage {
                 Label::with("Amended c{}+{}", [revision.stored, revision.step.into()])
             }
             Self::Sealed(seal) => Label::with("Sealed c{}", [seal.until]),
+            Self::Roll(roll) => Label::with("Roll c{}", [roll.view.revision]).heartbeat(),
+            Self::View(view) => Label::with("View c{}", [view.name.revision]),
+            Self::Bids(_) => Label::new("Bids").heartbeat(),
+            Self::MeanLoad(_) => Label::new("MeanLoad").heartbeat(),
+            Self::Probe(_) => Label::new("Probe").heartbeat(),
         }
     }
 }
@@ -458,6 +469,7 @@ impl Labelled for jlb::Timer {
             Self::Doubt => Label::new("Doubt"),
             Self::Round => Label::new("Round").heartbeat(),
             Self::Amend => Label::new("Amend").heartbeat(),
+            Self::Bid => Label::new("Bid").heartbeat(),
         }
     }
 }

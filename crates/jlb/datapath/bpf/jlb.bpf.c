@@ -13,6 +13,9 @@
 // | XDP             | host    | of an open flow               | unwrapped. SYN, FIN and RST go to the agent        |
 // | XDP             | host    | an offer, unfit or at limit   | turned back to its tracker, with reason and load   |
 // | XDP             | egress  | a reply                       | unwrapped, and sent to its client                  |
+// | XDP             | both    | bare, of a flow open here     | tagged, and passed                                 |
+// | TC, of a card   | host    | tagged                        | moved to the TUN device, as if the agent wrote it  |
+// | TC, of a card   | ingress | other, to a service's address | moved to the process, past the firewall's chains   |
 // | TC, of the TUN  | host    | a reply                       | wrapped and sent to an egress, or sent as it is    |
 //
 // src/programs/layout.rs has the same structures, and src/gue.rs the same wire format.
@@ -21,6 +24,8 @@
 
 #define PORT 6080
 #define MARK 6080
+#define ENTRY_PORT 6079 // a datagram from PORT to this one is the probe of an ingress's entry
+#define TAG 0xffffffff  // the start of a source address that no frame on a wire has
 #define BURST_NS 250000000
 #define PEAK_NS 10000000 // the longest step of the coarse clock
 #define TICK_SHIFT 26   // a tick is 67 ms
@@ -122,6 +127,12 @@ struct spread {
     __u16 service, hosts[SPREAD];
 };
 
+// An address whose packets TC moves to the TUN device.
+struct door {
+    __u32 ifindex;
+    __u32 is_own; // of the machine itself, so that only probes are moved
+};
+
 struct counter {
     __u64 packets, bytes;
 };
@@ -162,6 +173,7 @@ MAP(cards, BPF_MAP_TYPE_HASH, __u32, __u32, CARDS_MAX, 0);         // the mode o
 MAP(detours, BPF_MAP_TYPE_HASH, __be32, __u32, SLOTS, 0);          // hosts that only user space reaches, through another machine
 MAP(verdicts, BPF_MAP_TYPE_HASH, __u32, __u32, SLOTS, 0);          // by the number of a service, why the host is unfit
 MAP(rejections, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, __u64, 8, 0);
+MAP(doors, BPF_MAP_TYPE_HASH, struct address, struct door, 2 * SLOTS, 0);
 MAP(spreads, BPF_MAP_TYPE_HASH, struct service, struct spread, SLOTS, BPF_F_NO_PREALLOC);
 
 INLINE void count(__u32 at, __u32 bytes) {
@@ -336,11 +348,32 @@ INLINE int hand_over(struct settings *own, struct address service, struct packet
     return is_repeated(own, packet, now) && spend(&paid[REPEATED], now, price) ? XDP_PASS : drop(OVER_BUDGET);
 }
 
+// XDP cannot mark a packet, so it tells TC in the Ethernet header that the packet is for a socket of this machine.
+INLINE int tag(struct xdp_md *context) {
+    struct ethhdr *ethernet = START(context);
+    __u32 first = TAG;
+    if ((void *)(ethernet + 1) <= END(context)) __builtin_memcpy(ethernet->h_source, &first, sizeof first);
+    return XDP_PASS;
+}
+
+// The host of the packet is this ingress itself.
+INLINE int keep(struct xdp_md *context, struct packet *packet) {
+    if (packet->flags & (FIN | RST)) return XDP_PASS;
+    count(SLOTS + packet->slots.service, packet->length);
+    return tag(context);
+}
+
+INLINE int is_here(struct settings *own, __u32 slot) {
+    struct host *host = bpf_map_lookup_elem(&hosts, &slot);
+    return host && host->address == own->address;
+}
+
 INLINE int forward(struct xdp_md *context, struct settings *own, struct packet *packet, __u8 protocol) {
     __u32 slot = packet->slots.host;
     struct host *host = bpf_map_lookup_elem(&hosts, &slot);
     if (!host || packet->length > own->mtu) return XDP_PASS; // the kernel answers "packet too big"
     if (UNLIKELY(host->hop.generation != own->generation)) {
+        if (host->address == own->address) return keep(context, packet); // it never has a next hop
         struct bpf_fib_lookup route = {.family = AF_INET, .ipv4_src = own->address, .ipv4_dst = host->address};
         if (bpf_map_lookup_elem(&detours, &route.ipv4_dst) || !next_hop(context, &route, &host->hop)) return XDP_PASS;
         host->hop.generation = own->generation;
@@ -385,9 +418,14 @@ INLINE int on_request(struct xdp_md *context, struct settings *own, struct wrapp
         return XDP_PASS;
     }
     if (packet.flags & (SYN | FIN | RST)) return XDP_PASS;
-    count(SLOTS + packet.slots.service, packet.length);
+    // The table of an ingress also has the flows of other hosts, and its counters of services are for what clients send to it.
+    int is_ingress = own->roles & INGRESS;
+    if (is_ingress && packet.is_known && !is_here(own, packet.slots.host)) return XDP_PASS;
+    count(is_ingress ? REPLIES : SLOTS + packet.slots.service, packet.length);
     __be16 type = is_ipv4 ? htons(ETH_P_IP) : htons(ETH_P_IPV6);
-    return reframe(context, sizeof *wrapping, *(struct macs *)ethernet, type) ? XDP_PASS : XDP_DROP;
+    if (!reframe(context, sizeof *wrapping, *(struct macs *)ethernet, type)) return XDP_DROP;
+    // An ingress would route the packet to its process. And firewalld drops IPv6 that comes on another device than its answer takes.
+    return is_ingress || !is_ipv4 ? tag(context) : XDP_PASS;
 }
 
 INLINE int on_reply(struct xdp_md *context, struct wrapping *wrapping, void *end, __u32 room) {
@@ -487,6 +525,47 @@ SECTION("xdp") int jlb_receive(struct xdp_md *context) { return receive(context,
 // For a card with jumbo frames, whose driver hands over a frame in pieces. The headers are in the first.
 SECTION("xdp.frags") int jlb_receive_pieces(struct xdp_md *context) { return receive(context, bpf_xdp_get_buff_len(context)); }
 
+// The kernel puts fragments together for its firewall, and answers for neighbours, so it has to get all of those.
+INLINE int is_for_process(struct __sk_buff *buffer, struct door *door, __u8 protocol, __u32 at) {
+    __be16 ports[2];
+    if (bpf_skb_load_bytes(buffer, ETH_HLEN + at, ports, sizeof ports)) return 0;
+    if (door->is_own) return protocol == IPPROTO_UDP && ports[0] == htons(PORT) && ports[1] == htons(ENTRY_PORT);
+    if (protocol == IPPROTO_ICMPV6) return *(__u8 *)ports <= ECHO_REQUEST;
+    return protocol == IPPROTO_TCP || protocol == IPPROTO_UDP || protocol == IPPROTO_ICMP;
+}
+
+// What this program leaves alone takes the routes of src/network, which lead to the same places.
+SECTION("classifier") int jlb_sort(struct __sk_buff *buffer) {
+    __u32 zero = 0, first = 0, header_bytes;
+    __u8 protocol;
+    struct address address;
+    struct settings *own = bpf_map_lookup_elem(&settings, &zero);
+    if (!own || bpf_skb_load_bytes(buffer, ETH_ALEN, &first, sizeof first)) return TC_ACT_UNSPEC;
+    if ((first != TAG && !(own->roles & INGRESS)) || buffer->pkt_type != PACKET_HOST || buffer->vlan_present) return TC_ACT_UNSPEC;
+    if (buffer->protocol == htons(ETH_P_IP)) {
+        struct iphdr ip;
+        if (bpf_skb_load_bytes(buffer, ETH_HLEN, &ip, sizeof ip) || ip.frag_off & htons(0x3fff)) return TC_ACT_UNSPEC;
+        address = mapped(ip.daddr), protocol = ip.protocol, header_bytes = ip.ihl * 4;
+    } else if (buffer->protocol == htons(ETH_P_IPV6)) {
+        struct ipv6hdr ip;
+        if (bpf_skb_load_bytes(buffer, ETH_HLEN, &ip, sizeof ip)) return TC_ACT_UNSPEC;
+        address = *(struct address *)&ip.daddr, protocol = ip.nexthdr, header_bytes = sizeof ip;
+    } else {
+        return TC_ACT_UNSPEC;
+    }
+    struct door *door = bpf_map_lookup_elem(&doors, &address);
+    if (!door) return TC_ACT_UNSPEC;
+    if (first == TAG) return bpf_redirect(door->ifindex, BPF_F_INGRESS);
+    if (!buffer->gso_size && buffer->len > ETH_HLEN + own->mtu) return TC_ACT_UNSPEC; // the kernel answers "packet too big"
+    return is_for_process(buffer, door, protocol, header_bytes) ? bpf_redirect(door->ifindex, 0) : TC_ACT_UNSPEC;
+}
+
+// The packets of clients leave an ingress by the same device as the replies of its own servers.
+INLINE int is_request(struct bpf_fib_lookup *route) {
+    struct address to = route->family == AF_INET ? mapped(route->ipv4_dst) : *(struct address *)route->ipv6_dst;
+    return bpf_map_lookup_elem(&addresses, &to) || bpf_map_lookup_elem(&doors, &to);
+}
+
 // The agent knocks at its servers from 192.0.0.8 and 100::1, and has to get their answers.
 INLINE int is_knock(struct bpf_fib_lookup *route) {
     return route->family == AF_INET ? route->ipv4_dst == htonl(0xc0000008) : route->ipv6_dst[0] == htonl(0x01000000);
@@ -501,7 +580,7 @@ SECTION("classifier") int jlb_reply(struct __sk_buff *buffer) {
     struct bpf_fib_lookup route = {.family = protocol == IPPROTO_IPIP ? AF_INET : AF_INET6, .ifindex = LOOPBACK};
     if (protocol == IPPROTO_IPIP ? bpf_skb_load_bytes(buffer, 16, &route.ipv4_dst, 4) : bpf_skb_load_bytes(buffer, 24, route.ipv6_dst, 16))
         return TC_ACT_SHOT;
-    if (is_knock(&route)) return TC_ACT_OK;
+    if (is_knock(&route) || (own->roles & INGRESS && is_request(&route))) return TC_ACT_OK;
     __u32 egress_count = own->egress_count;
     __be32 egress = 0;
     if (egress_count) {

@@ -32,6 +32,8 @@
 #define htonl __builtin_bswap32
 
 enum { AF_INET = 2, AF_INET6 = 10 };
+enum { PACKET_HOST = 0 };
+enum { ECHO_REQUEST = 128 }; // of ICMPv6, whose errors have lower numbers
 enum { FIN = 1, SYN = 2, RST = 4, ACK = 16 };
 
 #define HELPER(result, name, ...) static result (*const bpf_##name)(__VA_ARGS__) __attribute__((unused)) = (void *)BPF_FUNC_##name

@@ -4,14 +4,17 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use etherparse::icmpv4::DestUnreachableHeader;
 use etherparse::icmpv6::DestUnreachableCode;
-use etherparse::{Icmpv4Type, Icmpv6Type, IpHeaders, PacketBuilder, PacketBuilderStep, SlicedPacket, TransportSlice};
+use etherparse::{
+    Icmpv4Type, Icmpv6Type, IpHeaders, IpNumber, IpSlice, PacketBuilder, PacketBuilderStep, SlicedPacket,
+    TransportSlice,
+};
 use quorate_protocols::jlb::{Flow, Packet, Stage, Transport};
 
 /// What an ingress sends to probe a UDP service. XDP knows it by its length.
 pub(crate) const PROBE: &[u8; 17] = b"quorate jlb probe";
 /// What the agent of a fit host sends back. It is no probe, so two agents never answer each other, and it is no longer than one.
 const PROBE_ANSWER: &[u8] = b"quorate jlb fit";
-const HOPS: u8 = 64;
+pub(crate) const HOPS: u8 = 64;
 /// How much of a packet an ICMP error quotes.
 const QUOTED_BYTES_MAX: usize = 128;
 
@@ -60,6 +63,22 @@ pub(crate) fn to_probe(packet: &Packet) -> Option<Packet> {
     let mut bytes = Vec::new();
     between(service.ip, client, HOPS)?.udp(service.port, client_port).write(&mut bytes, PROBE_ANSWER).ok()?;
     (udp.payload() == PROBE).then(|| reply(packet, bytes))
+}
+
+/// The answer, if this is a ping: the client, and the packet for it.
+pub(crate) fn to_ping(bytes: &[u8]) -> Option<(IpAddr, Vec<u8>)> {
+    let (ip, mut answer) = (IpSlice::from_slice(bytes).ok()?, Vec::new());
+    let back = between(ip.destination_addr(), ip.source_addr(), HOPS)?;
+    let written = match (ip.payload().ip_number, ip.payload().payload) {
+        (IpNumber::ICMP, [8, 0, _, _, a, b, c, d, data @ ..]) if ip.source_addr().is_ipv4() => {
+            back.icmpv4_raw(0, 0, [*a, *b, *c, *d]).write(&mut answer, data)
+        }
+        (IpNumber::IPV6_ICMP, [128, 0, _, _, a, b, c, d, data @ ..]) if ip.source_addr().is_ipv6() => {
+            back.icmpv6_raw(129, 0, [*a, *b, *c, *d]).write(&mut answer, data)
+        }
+        _ => return None,
+    };
+    written.ok().map(|()| (ip.source_addr(), answer))
 }
 
 /// A SYN, or an empty datagram that ends at the first hop. So the kernel says whether it would forward it to a container.

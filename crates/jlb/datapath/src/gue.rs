@@ -13,7 +13,7 @@
 //!
 //! Source: Herbert, Yong and Zia, "Generic UDP Encapsulation", draft-ietf-intarea-gue.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, checksum};
@@ -25,8 +25,6 @@ use ring::hmac;
 use crate::packet::{self, Direction};
 use crate::report::Refusal;
 
-/// What IPv4, UDP and GUE add to a packet.
-pub(crate) const OVERHEAD_BYTES: u32 = 40;
 const DATA: u8 = 0x02;
 const CONTROL: [u8; 4] = [0x24, 255, 0, 0];
 /// The GUE header of a control message, with its private data.
@@ -38,6 +36,11 @@ const PLAIN: u32 = 0;
 const OFFER: u32 = 1;
 const TURNED_BACK: u32 = 2;
 
+/// What IP, UDP and GUE add to a packet, at the machine with this address.
+pub(crate) fn overhead_bytes(machine: IpAddr) -> u32 {
+    if machine.is_ipv4() { 40 } else { 60 }
+}
+
 /// Writes and reads the datagrams of one machine.
 pub(crate) struct Codecs {
     own: Codec,
@@ -45,7 +48,7 @@ pub(crate) struct Codecs {
 }
 
 impl Codecs {
-    pub fn new(me: Ipv4Addr, fleet: &StoredFleet) -> Self {
+    pub fn new(me: IpAddr, fleet: &StoredFleet) -> Self {
         let other = fleet.other_secret.as_ref().unwrap_or(&fleet.secret);
         Self { own: Codec::new(me, &fleet.secret), other: Codec::new(me, other) }
     }
@@ -55,12 +58,12 @@ impl Codecs {
     }
 
     /// Replaces `out` by a datagram. Without a message, it is a heartbeat.
-    pub fn encode(&self, to: Ipv4Addr, message: Option<&PeerMessage>, out: &mut Vec<u8>) {
+    pub fn encode(&self, to: IpAddr, message: Option<&PeerMessage>, out: &mut Vec<u8>) {
         self.own.encode(to, message, out);
     }
 
     /// The message in a datagram, or `None` for a heartbeat.
-    pub fn decode(&self, from: Ipv4Addr, datagram: &[u8]) -> Result<Option<PeerMessage>, Refusal> {
+    pub fn decode(&self, from: IpAddr, datagram: &[u8]) -> Result<Option<PeerMessage>, Refusal> {
         match self.own.decode(from, datagram) {
             Err(Refusal::Forged) => self.other.decode(from, datagram),
             read => read,
@@ -81,19 +84,19 @@ pub(crate) fn service_number(service: &ServiceAddress) -> u32 {
 
 /// For one secret.
 struct Codec {
-    me: Ipv4Addr,
+    me: IpAddr,
     key: hmac::Key,
     /// Of requests, replies and control messages.
     tokens: [[u8; 8]; 3],
 }
 
 impl Codec {
-    fn new(me: Ipv4Addr, secret: &Secret) -> Self {
+    fn new(me: IpAddr, secret: &Secret) -> Self {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &secret.derive::<32>("signature"));
         Self { me, key, tokens: ["request", "reply", "control"].map(|purpose| secret.derive(purpose)) }
     }
 
-    fn encode(&self, to: Ipv4Addr, message: Option<&PeerMessage>, out: &mut Vec<u8>) {
+    fn encode(&self, to: IpAddr, message: Option<&PeerMessage>, out: &mut Vec<u8>) {
         out.clear();
         let (packet, token) = match message {
             Some(PeerMessage::Forward(packet)) => (packet, self.tokens[0]),
@@ -120,7 +123,7 @@ impl Codec {
         out.extend_from_slice(&packet.bytes);
     }
 
-    fn decode(&self, from: Ipv4Addr, datagram: &[u8]) -> Result<Option<PeerMessage>, Refusal> {
+    fn decode(&self, from: IpAddr, datagram: &[u8]) -> Result<Option<PeerMessage>, Refusal> {
         let (header, rest) = datagram.split_first_chunk::<4>().ok_or(Refusal::Malformed)?;
         let (token, rest) = rest.split_first_chunk::<8>().ok_or(Refusal::Malformed)?;
         let packet = |direction| {
@@ -136,7 +139,7 @@ impl Codec {
         }
     }
 
-    fn decode_control(&self, from: Ipv4Addr, rest: &[u8]) -> Result<Option<PeerMessage>, Refusal> {
+    fn decode_control(&self, from: IpAddr, rest: &[u8]) -> Result<Option<PeerMessage>, Refusal> {
         let (kind, rest) = rest.split_first_chunk().ok_or(Refusal::Malformed)?;
         let (load, rest) = rest.split_first_chunk().ok_or(Refusal::Malformed)?;
         let (body, signature) = rest.split_last_chunk::<SIGNATURE_BYTES>().ok_or(Refusal::Malformed)?;
@@ -157,9 +160,15 @@ impl Codec {
         }
     }
 
-    fn sign(&self, from: Ipv4Addr, to: Ipv4Addr, body: &[u8]) -> hmac::Tag {
+    fn sign(&self, from: IpAddr, to: IpAddr, body: &[u8]) -> hmac::Tag {
         let mut context = hmac::Context::with_key(&self.key);
-        [&from.octets(), &to.octets(), body].into_iter().for_each(|part| context.update(part));
+        for address in [from, to] {
+            match address {
+                IpAddr::V4(address) => context.update(&address.octets()),
+                IpAddr::V6(address) => context.update(&address.octets()),
+            }
+        }
+        context.update(body);
         context.sign()
     }
 }
@@ -171,8 +180,8 @@ mod tests {
     use super::*;
     use crate::packet::tests::segment;
 
-    const A: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
-    const B: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 2);
+    const A: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
+    const B: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2));
 
     fn syn() -> Packet {
         let headers = packet::read(&segment(2), Direction::Request).expect("it is a SYN");

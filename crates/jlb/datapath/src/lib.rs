@@ -31,14 +31,14 @@ mod probe;
 mod programs;
 mod report;
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 pub use health::Check;
 pub use liveness::{Evidence, Suspicion, watch_machines};
-pub use machine::{Handle, Observers, start};
-pub use network::{default_address, hold_routes};
+pub use machine::{Handle, Observers, Origin, Plan, start};
+pub use network::{default_address, hold_routes, own_addresses};
 use quorate_fleet_catalog::PORT;
 use quorate_protocols::gossip::Roles;
 use quorate_protocols::jlb::{Affinity, Options, ServiceAddress};
@@ -76,10 +76,10 @@ impl Path {
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The address at which the other machines reach it. It is also its name.
-    pub address: Ipv4Addr,
+    pub address: IpAddr,
     /// Its roles.
     pub roles: Roles,
-    /// What it serves, as a host.
+    /// What it serves, as a host. Without any, it serves the objects of the fleet.
     pub services: Vec<ServiceAddress>,
     /// The addresses of the cluster's nodes, which no service may take from an ingress.
     pub nodes: Vec<IpAddr>,
@@ -99,7 +99,7 @@ pub struct Settings {
     pub udp_idle: Duration,
     /// How a host judges itself.
     pub host: HostOptions,
-    /// How often an ingress probes each service. `None` is never.
+    /// How often an ingress and a host probe each service. `None` is never.
     pub probe_every: Option<Duration>,
 }
 
@@ -124,7 +124,7 @@ pub struct HostOptions {
 ///
 /// # Errors
 /// While the machine's process runs, or without the right to change the network.
-pub fn clean(address: Ipv4Addr, pins: &std::path::Path) -> anyhow::Result<()> {
+pub fn clean(address: IpAddr, pins: &std::path::Path) -> anyhow::Result<()> {
     let _running = machine::bind(address)?;
     programs::unpin(&programs::folder(pins, address))?;
     network::remove()

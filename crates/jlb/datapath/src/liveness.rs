@@ -1,12 +1,12 @@
 //! Finds dead machines by gossip. A machine that does not hear from at least half of the fleet is probably cut off itself, and says nothing.
 //!
 //! A machine is *stranded* if its process has restarted, and cannot join although the cluster changes the fleet. It takes no part in the new
-//! fleet, and the trackers would wait for it for ever. So it is removed like a dead one.
+//! fleet, and the trackers would wait for it for ever. So it is removed, and without the grace of a dead one, whose process may come back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::fmt;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +34,8 @@ const GRACES: [(Roles, Duration); 3] = [
 ];
 /// After how long a machine that gossip has never heard of in its epoch counts as dead.
 const UNHEARD_FOR: Duration = Duration::from_secs(3);
+/// A process that gossips and has not joined after so long cannot reach the cluster.
+const STRANDED_FOR: Duration = Duration::from_secs(1);
 
 /// A machine that should lose roles, and why.
 #[derive(Clone, Copy, Debug)]
@@ -76,7 +78,7 @@ impl fmt::Display for Evidence {
 /// # Errors
 /// When the port is taken.
 pub async fn watch_machines(
-    me: Ipv4Addr,
+    me: IpAddr,
     epoch: u64,
     mut fleets: watch::Receiver<Arc<StoredFleet>>,
     mut silent: mpsc::Receiver<Suspect>,
@@ -102,7 +104,7 @@ pub async fn watch_machines(
             _ = host.turn() => {}
             Ok(()) = fleets.changed() => {
                 let before = std::mem::replace(&mut fleet, Arc::clone(&fleets.borrow()));
-                let misses_it = |(address, epoch): &(Ipv4Addr, u64)| {
+                let misses_it = |(address, epoch): &(IpAddr, u64)| {
                     let fact = host.process().fact(node_of(*address)).filter(|fact| fact.incarnation.epoch >= *epoch);
                     fact.is_some_and(|fact| !fact.is_up() || fact.incarnation.epoch > *epoch)
                 };
@@ -128,16 +130,18 @@ pub async fn watch_machines(
                     if is_up && !left_behind.contains(&(address, epoch)) {
                         continue;
                     }
-                    let since = before.get(&(address, epoch)).copied().unwrap_or_else(Instant::now);
-                    missed.insert((address, epoch), since);
+                    let since = before.get(&(address, epoch, is_up)).copied().unwrap_or_else(Instant::now);
+                    missed.insert((address, epoch, is_up), since);
                     let (unheard, evidence) = if is_up {
-                        (UNHEARD_FOR, Evidence::Stranded(since.elapsed()))
+                        (STRANDED_FOR, Evidence::Stranded(since.elapsed()))
                     } else if fact.is_some_and(|fact| fact.incarnation.epoch >= epoch) {
                         (Duration::ZERO, Evidence::Dead(since.elapsed()))
                     } else {
                         (UNHEARD_FOR, Evidence::Unheard(since.elapsed()))
                     };
-                    let lost = GRACES.into_iter().filter(|(_, grace)| since.elapsed() >= unheard + *grace);
+                    // No tracker waits for an ingress, so a stranded one goes on with the flows that it knows.
+                    let grace = |(roles, grace)| if is_up && roles != Roles::INGRESS { Duration::ZERO } else { grace };
+                    let lost = GRACES.into_iter().filter(|own| since.elapsed() >= unheard + grace(*own));
                     let roles = lost.fold(Roles::default(), |all, (roles, _)| all.and(roles));
                     if !is_up || roles != Roles::default() {
                         suspects.push((Suspect { address, epoch, roles }, evidence));
@@ -146,7 +150,7 @@ pub async fn watch_machines(
             }
         }
         while host.take_output().is_some() {}
-        let is_up = |other: &&Ipv4Addr| host.process().fact(node_of(**other)).is_some_and(|fact| fact.is_alive());
+        let is_up = |other: &&IpAddr| host.process().fact(node_of(**other)).is_some_and(|fact| fact.is_alive());
         // Dead ingresses stay for long, and must not outvote the living.
         let voters = || {
             fleet

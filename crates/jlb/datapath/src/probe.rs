@@ -1,12 +1,12 @@
 //! The probe: an ingress is a client of each service. Its packets take the whole way, from its own TUN device over the trackers to a host,
-//! and back through an egress.
+//! and back through an egress. They do not enter by a card, which `machine/entry_probe` and `machine/host_probe` make up for.
 //!
 //! A TCP probe resets its connection in the place of the handshake's last packet, so the server does not hear of it. A UDP probe is answered
 //! by the agent of a fit host, since no datagram suits every server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::answers::PROBE;
 use crate::machine::Command;
+use crate::network::any_address_like;
 
 /// TCP sends its SYN twice in this time.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -29,7 +30,7 @@ const PROBES_MAX: usize = 32;
 
 /// Probes `services` for ever.
 pub(crate) async fn probe(
-    me: Ipv4Addr,
+    me: IpAddr,
     every: Duration,
     services: watch::Receiver<BTreeSet<ServiceAddress>>,
     commands: mpsc::Sender<Command>,
@@ -51,7 +52,7 @@ pub(crate) async fn probe(
     }
 }
 
-async fn once(me: Ipv4Addr, service: ServiceAddress) -> Probe {
+async fn once(me: IpAddr, service: ServiceAddress) -> Probe {
     let began = Instant::now();
     let error = match timeout(TIMEOUT, ask(me, service)).await {
         Ok(Ok(())) => None,
@@ -62,8 +63,8 @@ async fn once(me: Ipv4Addr, service: ServiceAddress) -> Probe {
     Probe { took_us: began.elapsed().as_micros() as u64, error }
 }
 
-async fn ask(me: Ipv4Addr, service: ServiceAddress) -> io::Result<()> {
-    let own: IpAddr = if service.ip.is_ipv4() { me.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+async fn ask(me: IpAddr, service: ServiceAddress) -> io::Result<()> {
+    let own = if service.ip.is_ipv4() == me.is_ipv4() { me } else { any_address_like(service.ip) };
     let (from, to) = (SocketAddr::new(own, 0), SocketAddr::new(service.ip, service.port));
     if service.transport == Transport::Udp {
         let socket = UdpSocket::bind(from).await?;

@@ -1,9 +1,9 @@
 //! Answers the questions of [`quorate_fleet_catalog::report`] on the machine's TCP port, and names the reasons for drops.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 
-use quorate_fleet_catalog::report::{TIMEOUT, token};
-use quorate_fleet_catalog::stored::StoredFleet;
+use quorate_fleet_catalog::report::{FLEET, ORDER, Order, TIMEOUT, signature, token};
+use quorate_fleet_catalog::stored::{Secret, StoredFleet};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot};
@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::machine::Command;
 
-const QUESTION_BYTES_MAX: u64 = 256;
+const QUESTION_BYTES_MAX: u64 = 8 << 10;
 const QUESTIONS_MAX: usize = 64;
 
 /// Why a packet was dropped before a process saw it.
@@ -27,6 +27,7 @@ pub(crate) enum Refusal {
     OverBudget,
     NotSent,
     Behind,
+    NotAllowed,
 }
 
 impl Refusal {
@@ -41,26 +42,38 @@ impl Refusal {
             Self::OverBudget => "over_budget",
             Self::NotSent => "not_sent",
             Self::Behind => "behind",
+            Self::NotAllowed => "not_allowed",
         }
     }
 }
 
+/// A line that has come to the machine's TCP port: a proof, and what is asked.
+pub(crate) struct Question(String);
+
 /// What a machine is asked.
-#[derive(Default)]
-pub(crate) struct Question {
-    /// `None` for a question of the process itself.
-    token: Option<String>,
-    pub client: Option<SocketAddr>,
+pub(crate) enum Asked {
+    /// With the flows of this client.
+    Report(Option<SocketAddr>),
+    Fleet,
+    Order(Order),
 }
 
 impl Question {
-    /// Whether it comes from a reader of the fleet's key.
-    pub fn is_allowed(&self, fleet: &StoredFleet, me: Ipv4Addr) -> bool {
-        let Some(given) = &self.token else { return true };
-        fleet.secrets().map(|secret| token(secret, me)).any(|token| {
-            let difference = given.bytes().zip(token.bytes()).fold(0, |difference, (a, b)| difference | (a ^ b));
-            difference == 0 && given.len() == token.len()
-        })
+    /// `None` unless it comes from a reader of the fleet's key or file.
+    pub fn read(&self, fleet: &StoredFleet, me: IpAddr) -> Option<Asked> {
+        let (given, rest) = self.0.split_once(' ')?;
+        let order = rest.trim().split_once(' ').filter(|(word, _)| *word == ORDER).map(|(_, text)| text);
+        let expected = |secret: &Secret| order.map_or_else(|| token(secret, me), |text| signature(secret, me, text));
+        let is_proven = fleet.secrets().map(expected).any(|proof| {
+            let difference = given.bytes().zip(proof.bytes()).fold(0, |difference, (a, b)| difference | (a ^ b));
+            difference == 0 && given.len() == proof.len()
+        });
+        match (is_proven, order, rest.trim()) {
+            (false, ..) => None,
+            (_, Some(text), _) => serde_json::from_str(text).ok().map(Asked::Order),
+            (_, None, FLEET) => Some(Asked::Fleet),
+            (_, None, client) => Some(Asked::Report(client.parse().ok())),
+        }
     }
 }
 
@@ -82,9 +95,7 @@ pub(crate) async fn serve(listener: TcpListener, commands: mpsc::Sender<Command>
 async fn answer(mut stream: TcpStream, commands: mpsc::Sender<Command>) -> Option<()> {
     let mut question = String::new();
     BufReader::new((&mut stream).take(QUESTION_BYTES_MAX)).read_line(&mut question).await.ok()?;
-    let (given, client) = question.split_once(' ')?;
-    let (reply, report) = oneshot::channel();
-    let question = Question { token: Some(given.to_owned()), client: client.trim().parse().ok() };
-    commands.send(Command::Report(question, reply)).await.ok()?;
-    stream.write_all(&serde_json::to_vec(&report.await.ok()?).ok()?).await.ok()
+    let (reply, answer) = oneshot::channel();
+    commands.send(Command::Question(Question(question), reply)).await.ok()?;
+    stream.write_all(&answer.await.ok()?).await.ok()
 }

@@ -1,23 +1,47 @@
 //! Addresses as people write them.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use quorate_model::NodeId;
 use quorate_protocols::jlb::{ServiceAddress, Transport};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The most ports of a range.
 const PORTS_MAX: u16 = 1_000;
 
-/// A machine is named by its address.
+/// A machine is named by its IPv4 address, or by a hash of its IPv6 address.
 #[must_use]
-pub fn node_of(address: Ipv4Addr) -> NodeId {
-    NodeId(address.to_bits())
+pub fn node_of(address: IpAddr) -> NodeId {
+    match address {
+        IpAddr::V4(address) => NodeId(address.to_bits()),
+        IpAddr::V6(address) => NodeId(xxh3_64(&address.octets()) as u32),
+    }
 }
 
-/// The address of a machine.
+/// The address of a machine, in a fleet on IPv4.
 #[must_use]
-pub fn address_of(node: NodeId) -> Ipv4Addr {
+pub fn ipv4_of(node: NodeId) -> Ipv4Addr {
     Ipv4Addr::from_bits(node.0)
+}
+
+/// The addresses of machines, by their names.
+#[derive(Default, Debug)]
+pub struct Addresses(BTreeMap<NodeId, IpAddr>);
+
+impl Addresses {
+    /// Notes the address of a machine.
+    pub fn add(&mut self, address: IpAddr) {
+        if address.is_ipv6() {
+            self.0.insert(node_of(address), address);
+        }
+    }
+
+    /// The address of a machine.
+    #[must_use]
+    pub fn of(&self, node: NodeId) -> IpAddr {
+        self.0.get(&node).copied().unwrap_or(ipv4_of(node).into())
+    }
 }
 
 /// Reads `203.0.113.1:80`, `203.0.113.1:53/udp` or `[2001:db8::1]:443/tcp`.

@@ -1,6 +1,6 @@
 //! What an operator can do to a machine. Each change is a compare-and-set of the fleet's key, of which the machines hear by their watch.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,8 @@ use crate::address;
 use crate::stored::{HostSettings, MACHINES_MAX, StoredFleet, WEIGHT_MAX};
 
 /// A change of one machine.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Change {
     /// The host gets no new flows, also after a restart.
     Drain {
@@ -31,13 +32,13 @@ pub enum Change {
 pub enum Rejected {
     /// The fleet has nothing at this address.
     #[error("the fleet has no machine {0}: `quorate jlb status` lists them")]
-    NoMachine(Ipv4Addr),
+    NoMachine(IpAddr),
     /// The machine serves nothing, so it cannot be drained.
     #[error("{0} is no host. To take an ingress out, stop it: it withdraws its routes first")]
-    NoHost(Ipv4Addr),
+    NoHost(IpAddr),
     /// The host's release would ignore the change.
     #[error("{0} runs an earlier release, which cannot do that: upgrade it first")]
-    TooOld(Ipv4Addr),
+    TooOld(IpAddr),
     /// The fleet would not be valid with these services.
     #[error("{0}")]
     Invalid(String),
@@ -56,7 +57,7 @@ impl Change {
     ///
     /// # Errors
     /// When there is no such machine, or it cannot be changed in this way.
-    pub fn apply(&self, fleet: &mut StoredFleet, address: Ipv4Addr) -> Result<(), Rejected> {
+    pub fn apply(&self, fleet: &mut StoredFleet, address: IpAddr) -> Result<(), Rejected> {
         // What is said about a host stays while it is away.
         let is_noted = fleet.draining.contains(&address)
             || fleet.settings.contains_key(&address)
@@ -93,15 +94,15 @@ impl Change {
 }
 
 /// `if_old` is the answer for a host of a release that does not greet.
-fn check_host(fleet: &StoredFleet, address: Ipv4Addr, if_old: Option<Rejected>) -> Result<(), Rejected> {
+fn check_host(fleet: &StoredFleet, address: IpAddr, if_old: Option<Rejected>) -> Result<(), Rejected> {
     let process = &fleet.machines.get(&address).ok_or(Rejected::NoMachine(address))?.process;
-    if process.services.is_empty() {
+    if !process.roles.iter().any(|role| role == "host-agent") {
         return Err(Rejected::NoHost(address));
     }
     if_old.filter(|_| !process.greets).map_or(Ok(()), Err)
 }
 
-fn set(fleet: &mut StoredFleet, address: Ipv4Addr, settings: HostSettings) -> Result<(), Rejected> {
+fn set(fleet: &mut StoredFleet, address: IpAddr, settings: HostSettings) -> Result<(), Rejected> {
     if let Some((services, machine)) = settings.services.as_ref().zip(fleet.machines.get_mut(&address)) {
         machine.process.services.clone_from(services);
     }

@@ -12,18 +12,19 @@
 //! | a foreign answer reaches the client | it is read as a [`Report`], and no error quotes it |
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use anyhow::Context;
 use futures_util::{StreamExt as _, stream};
 use quorate_runtime::interference;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout_at};
 
 use crate::PORT;
-use crate::report::{self, Report, TIMEOUT};
-use crate::stored::StoredFleet;
+use crate::report::{self, Order, Report, TIMEOUT};
+use crate::stored::{Secret, StoredFleet};
 
 /// How long all machines together may take.
 pub const INQUIRY_TIMEOUT: Duration = Duration::from_secs(4);
@@ -53,7 +54,7 @@ pub(crate) enum Silence {
 }
 
 /// What each machine has sent. It is still unread, since reading a large fleet's reports is work for a thread that may block.
-pub struct Answers(BTreeMap<Ipv4Addr, Result<Vec<u8>, Silence>>);
+pub struct Answers(BTreeMap<IpAddr, Result<Vec<u8>, Silence>>);
 
 impl Answers {
     /// Whether any machine has taken the question, and so has the fleet's secret.
@@ -63,7 +64,7 @@ impl Answers {
     }
 
     /// The reports, by the address of their machines.
-    pub(crate) fn reports(self) -> impl Iterator<Item = (Ipv4Addr, Result<Report, Silence>)> {
+    pub(crate) fn reports(self) -> impl Iterator<Item = (IpAddr, Result<Report, Silence>)> {
         let read = |bytes: Vec<u8>| match bytes.as_slice() {
             [] => Err(Silence::Foreign), // a machine hangs up on a wrong token
             bytes => Report::read(bytes).ok_or(Silence::Malformed),
@@ -84,12 +85,40 @@ pub async fn ask_all(fleet: &StoredFleet, client: Option<SocketAddr>) -> Answers
     Answers(stream::iter(asked).buffer_unordered(ASKED_MAX).collect().await)
 }
 
+/// Asks a machine without a cluster for its fleet.
+///
+/// # Errors
+/// When it does not answer, has another secret, or has a cluster.
+pub async fn ask_for_fleet(secret: &Secret, machine: IpAddr) -> anyhow::Result<StoredFleet> {
+    let answer = ask_one(machine, format!("{} {}\n", report::token(secret, machine), report::FLEET)).await?;
+    let mut fleet = StoredFleet::read(&answer).ok().context("it runs with a cluster")?;
+    fleet.secret = secret.clone();
+    Ok(fleet)
+}
+
+/// Has a machine without a cluster carry out an order.
+///
+/// # Errors
+/// When it does not answer, or refuses.
+pub async fn give_order(secret: &Secret, machine: IpAddr, order: &Order) -> anyhow::Result<()> {
+    let text = serde_json::to_string(order)?;
+    let signature = report::signature(secret, machine, &text);
+    let answer = ask_one(machine, format!("{signature} {} {text}\n", report::ORDER)).await?;
+    let refusal: Option<String> = serde_json::from_slice(&answer).map_err(|_| Silence::Malformed)?;
+    refusal.map_or(Ok(()), |why| Err(anyhow::Error::msg(report::sentence(&why))))
+}
+
+async fn ask_one(machine: IpAddr, question: String) -> Result<Vec<u8>, Silence> {
+    let (_, answer) = ask_until(Instant::now() + TIMEOUT, machine, question, &AtomicUsize::new(0)).await;
+    Some(answer?).filter(|answer| !answer.is_empty()).ok_or(Silence::Foreign)
+}
+
 async fn ask_until(
     deadline: Instant,
-    address: Ipv4Addr,
+    address: IpAddr,
     question: String,
     received_bytes: &AtomicUsize,
-) -> (Ipv4Addr, Result<Vec<u8>, Silence>) {
+) -> (IpAddr, Result<Vec<u8>, Silence>) {
     let now = Instant::now();
     if now >= deadline {
         return (address, Err(Silence::Unasked));
@@ -98,7 +127,7 @@ async fn ask_until(
     (address, answer.unwrap_or(Err(Silence::Late)))
 }
 
-async fn ask(address: Ipv4Addr, question: &str, received_bytes: &AtomicUsize) -> Result<Vec<u8>, Silence> {
+async fn ask(address: IpAddr, question: &str, received_bytes: &AtomicUsize) -> Result<Vec<u8>, Silence> {
     let mut stream = interference::connect(&SocketAddr::from((address, PORT)).to_string()).await?;
     stream.write_all(question.as_bytes()).await?;
     let mut stream = stream.take(REPORT_BYTES_MAX as u64 + 1);

@@ -3,6 +3,7 @@
 //! | module | has |
 //! |--------|-----|
 //! | [`stored`] | the key of the fleet, with its secret |
+//! | [`service`] | the objects of services, in that key or in a file |
 //! | [`change`] | what an operator can do to that key |
 //! | [`report`] | what a machine says about itself |
 //! | [`inquiry`] | asks all machines for their reports |
@@ -12,6 +13,7 @@ pub mod address;
 pub mod change;
 pub mod inquiry;
 pub mod report;
+pub mod service;
 pub mod status;
 pub mod stored;
 

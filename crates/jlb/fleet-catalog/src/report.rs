@@ -1,12 +1,13 @@
 //! What a machine says about itself: one line with a token and a question goes to its TCP port, and JSON comes back.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::change::Change;
 use crate::stored::{MACHINES_MAX, Secret};
 
 /// How long a question and its answer may take.
@@ -38,15 +39,17 @@ pub struct Report {
     /// How often the deputy has amended that fleet.
     pub amendments: u32,
     /// The peers that it reaches only through another machine, each with that machine.
-    pub detours: BTreeMap<Ipv4Addr, Ipv4Addr>,
+    pub detours: BTreeMap<IpAddr, IpAddr>,
     /// The peers that it reaches on no way.
-    pub silent: Vec<Ipv4Addr>,
+    pub silent: Vec<IpAddr>,
     /// For each role with a table, how many flows it has.
     pub flows: BTreeMap<String, u64>,
     /// Of a host: the flows that count towards its limit.
     pub load: Option<u32>,
     /// Of a host that has one.
     pub limit: Option<u32>,
+    /// Of a host without one: the limit that follows from the loads of its fellows.
+    pub found_limit: Option<u32>,
     /// Of a host: the offers that it has rejected.
     pub rejected: u64,
     /// Those since its start, by the reason.
@@ -57,6 +60,8 @@ pub struct Report {
     pub unfit: BTreeMap<String, String>,
     /// Of an ingress: the addresses for which it has a route that a routing daemon can announce.
     pub announced: Vec<IpAddr>,
+    /// Of an ingress: the addresses for which it answers ARP and neighbour discovery.
+    pub held: Vec<IpAddr>,
     /// Of an ingress: its last probe of each service.
     pub probes: BTreeMap<String, Probe>,
     /// Of an ingress: the packets that it has answered with a reset or with "port unreachable".
@@ -64,7 +69,7 @@ pub struct Report {
     /// Of a host that has restarted or was taken for dead: the flows that it has yet to ask the trackers for.
     pub claiming: u64,
     /// Of a tracker: the hosts whose flows it has not learned yet.
-    pub recalling: Vec<Ipv4Addr>,
+    pub recalling: Vec<IpAddr>,
     /// The packets of clients and services that its programs have moved.
     pub xdp_packets: u64,
     /// Those that its process has moved.
@@ -72,7 +77,7 @@ pub struct Report {
     /// What clients have sent to each service.
     pub services: BTreeMap<String, Traffic>,
     /// Of an ingress: what it has sent to each host.
-    pub hosts: BTreeMap<Ipv4Addr, Traffic>,
+    pub hosts: BTreeMap<IpAddr, Traffic>,
     /// Dropped packets, by the reason.
     pub dropped: BTreeMap<String, u64>,
     /// What it knows about the flows of the client that was asked about.
@@ -120,9 +125,9 @@ pub struct Sighting {
     /// The service.
     pub service: String,
     /// Where the flow is.
-    pub host: Ipv4Addr,
+    pub host: IpAddr,
     /// Of a host: the tracker whose offer it has accepted. `None` for a flow from before the agent's start.
-    pub decided_by: Option<Ipv4Addr>,
+    pub decided_by: Option<IpAddr>,
     /// The revision of the fleet in which that was.
     pub revision: Option<u64>,
     /// Of a host: when the flow opened, or was found at the start, in milliseconds since 1970.
@@ -147,7 +152,7 @@ impl Report {
         let is_short = kinds.into_iter().chain(notes).all(|count| count <= KINDS_MAX)
             && lists
                 .into_iter()
-                .chain([report.probes.len(), report.announced.len()])
+                .chain([report.probes.len(), report.announced.len(), report.held.len()])
                 .all(|count| count <= MACHINES_MAX);
         (has_names && is_plain && is_short).then_some(report)
     }
@@ -155,12 +160,36 @@ impl Report {
 
 /// The line that asks `machine` for its report, with the flows of `client`.
 #[must_use]
-pub fn question(secret: &Secret, machine: Ipv4Addr, client: Option<SocketAddr>) -> String {
+pub fn question(secret: &Secret, machine: IpAddr, client: Option<SocketAddr>) -> String {
     format!("{} {}\n", token(secret, machine), client.map(|it| it.to_string()).unwrap_or_default())
+}
+
+/// The word after the token that asks a machine without a cluster for its fleet. The answer has no secret.
+pub const FLEET: &str = "fleet";
+/// The word after the signature of an [`Order`].
+pub const ORDER: &str = "order";
+
+/// A change for a machine without a cluster. It names one process and one revision, so that it cannot be played again later.
+#[derive(Serialize, Deserialize, Debug)]
+pub struct Order {
+    /// The process that is to carry it out.
+    pub epoch: u64,
+    /// The revision of that process's fleet.
+    pub revision: u64,
+    /// The machine to change.
+    pub subject: IpAddr,
+    /// The change.
+    pub change: Change,
+}
+
+/// What proves to `machine` that the `text` of an order comes from a reader of the fleet's file.
+#[must_use]
+pub fn signature(secret: &Secret, machine: IpAddr, text: &str) -> String {
+    format!("{:032x}", u128::from_le_bytes(secret.derive(&format!("order to {machine}: {text}"))))
 }
 
 /// What proves to `machine`, and to no other, that a question comes from a reader of the fleet's key.
 #[must_use]
-pub fn token(secret: &Secret, machine: Ipv4Addr) -> String {
+pub fn token(secret: &Secret, machine: IpAddr) -> String {
     format!("{:032x}", u128::from_le_bytes(secret.derive(&format!("report of {machine}"))))
 }

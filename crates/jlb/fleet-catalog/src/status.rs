@@ -3,7 +3,7 @@
 //! These types name each field that they take from the stored fleet, so the secret cannot get into them.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 
 use quorate_protocols::gossip::Roles;
 use quorate_protocols::jlb::Fleet;
@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::PORT;
-use crate::address::address_of;
+use crate::address::node_of;
 use crate::inquiry::Answers;
 use crate::report::{Probe, Report, Sighting, Traffic};
 use crate::stored::{HostSettings, MachineProcess, StoredFleet};
@@ -34,10 +34,10 @@ pub struct Status {
     /// What the hosts serve.
     pub services: Vec<ServiceRow>,
     /// The hosts that are drained and not in the fleet. They get no new flows when they return.
-    pub away: Vec<Ipv4Addr>,
+    pub away: Vec<IpAddr>,
     /// The hosts that were taken for dead and may only be cut off. No lost connection is reset meanwhile.
     #[serde(default)]
-    pub missing: Vec<Ipv4Addr>,
+    pub missing: Vec<IpAddr>,
     /// What keeps the fleet from serving, or from surviving a failure.
     pub problems: Vec<String>,
 }
@@ -47,7 +47,7 @@ pub struct Status {
 #[schemars(rename = "JlbMachine")]
 pub struct MachineRow {
     /// Its address, which is its name.
-    pub address: Ipv4Addr,
+    pub address: IpAddr,
     /// What runs on it.
     #[serde(flatten)]
     pub process: MachineProcess,
@@ -73,6 +73,9 @@ pub struct MachineRow {
 pub struct ServiceRow {
     /// Such as `203.0.113.1:80/tcp`.
     pub service: String,
+    /// The name of its object, if it has one.
+    #[serde(default)]
+    pub name: Option<String>,
     /// How many hosts take new flows.
     pub hosts: usize,
     /// How many of these do not say that they are unfit for it.
@@ -81,6 +84,9 @@ pub struct ServiceRow {
     /// How many ingresses have a route to announce for its address.
     #[serde(default)]
     pub announced_by: usize,
+    /// The ingresses that answer ARP or neighbour discovery for its address.
+    #[serde(default)]
+    pub held_by: Vec<IpAddr>,
     /// The worst of the last probes of all ingresses.
     #[serde(default)]
     pub probe: Option<Probe>,
@@ -118,7 +124,7 @@ impl Status {
         let fleet = stored.fleet();
         Self {
             revision: stored.revision,
-            services: services(&fleet, &machines),
+            services: services(stored, &fleet, &machines),
             away: stored.draining.iter().copied().filter(|host| !stored.machines.contains_key(host)).collect(),
             missing: stored.missed(clock::wall_ms()).collect(),
             problems: problems(&fleet, &machines),
@@ -127,7 +133,7 @@ impl Status {
     }
 }
 
-fn services(fleet: &Fleet, machines: &[MachineRow]) -> Vec<ServiceRow> {
+fn services(stored: &StoredFleet, fleet: &Fleet, machines: &[MachineRow]) -> Vec<ServiceRow> {
     let mut traffic = BTreeMap::<&str, Traffic>::new();
     let reports = machines.iter().filter_map(|row| row.report.as_ref());
     let of_ingresses = reports.filter(|report| report.flows.contains_key("ingress"));
@@ -135,11 +141,16 @@ fn services(fleet: &Fleet, machines: &[MachineRow]) -> Vec<ServiceRow> {
         traffic.entry(service).or_default().add(own.packets, own.bytes);
     }
     let report_of = BTreeMap::from_iter(machines.iter().filter_map(|row| Some((row.address, row.report.as_ref()?))));
+    let by_node = BTreeMap::from_iter(report_of.iter().map(|(address, report)| (node_of(*address), *report)));
+    let names = stored.services.iter().flat_map(|(name, object)| object.services().map(move |service| (service, name)));
+    let names = BTreeMap::from_iter(names);
     let rows = fleet.services().iter().map(|(address, hosts)| {
         let service = address.to_string();
-        let is_fit = |host: &&_| report_of.get(&address_of(**host)).is_some_and(|it| !it.unfit.contains_key(&service));
+        let is_fit = |host: &&_| by_node.get(*host).is_some_and(|it| !it.unfit.contains_key(&service));
         let probes = report_of.values().filter_map(|report| report.probes.get(&service));
         ServiceRow {
+            name: names.get(address).map(|name| (*name).clone()),
+            held_by: report_of.iter().filter(|(_, it)| it.held.contains(&address.ip)).map(|(at, _)| *at).collect(),
             hosts: hosts.len(),
             fit_hosts: Some(hosts.iter().filter(is_fit).count()),
             announced_by: report_of.values().filter(|report| report.announced.contains(&address.ip)).count(),
@@ -159,14 +170,22 @@ fn problems(fleet: &Fleet, machines: &[MachineRow]) -> Vec<String> {
         }
     }
     if fleet.trackers().len() == 1 {
-        problems.push("flows depend on one tracker: start `quorate tracker` on a second machine".to_owned());
+        // A machine of a file stays in the list without roles while it is down.
+        let is_down = machines.iter().any(|machine| machine.process.roles.is_empty());
+        let remedy =
+            if is_down { "bring the other machines back" } else { "start `quorate tracker` on a second machine" };
+        problems.push(format!("flows depend on one tracker: {remedy}"));
     }
     for (service, _) in fleet.services().iter().filter(|(_, hosts)| hosts.is_empty()) {
         problems.push(format!("all hosts of {service} are draining, so new flows get no answer"));
     }
-    for MachineRow { address, error, .. } in machines {
+    for MachineRow { address, error, process, .. } in machines {
         if let Some(error) = error {
-            let advice = format!("If it is gone and stays in this list, say `quorate jlb remove {address}`");
+            let advice = if process.roles.is_empty() {
+                "Start `quorate jlb run` there, or take it out of the file".to_owned()
+            } else {
+                format!("If it is gone and stays in this list, say `quorate jlb remove {address}`")
+            };
             problems.push(format!("cannot ask {address} on its TCP port {PORT}: {error}. {advice}"));
         }
     }
@@ -176,7 +195,7 @@ fn problems(fleet: &Fleet, machines: &[MachineRow]) -> Vec<String> {
     problems
 }
 
-fn problems_of(machine: Ipv4Addr, report: &Report) -> Vec<String> {
+fn problems_of(machine: IpAddr, report: &Report) -> Vec<String> {
     let mut problems = Vec::from_iter(report.faults.iter().map(|fault| format!("{machine} {fault}")));
     for (why, services) in grouped(report.unfit.iter().map(|(service, reason)| (explained(reason), service))) {
         problems.push(format!("{machine} wants no new flows of {services}: {why}"));
@@ -202,6 +221,7 @@ pub fn explained(reason: &str) -> &str {
         "stopping" => "its agent is stopping",
         "queue" => "its server does not accept the connections that wait",
         "check" => "its health check fails",
+        "probe" => "a client's packets do not reach its server",
         "not_listening" => "no server listens",
         other => other,
     }
@@ -228,7 +248,7 @@ pub struct Way {
     /// By service, and then from the ingress to the host.
     pub sightings: Vec<Seen>,
     /// The machines that did not answer.
-    pub silent: Vec<Ipv4Addr>,
+    pub silent: Vec<IpAddr>,
     /// How many machines did.
     pub answered: usize,
 }
@@ -237,7 +257,7 @@ pub struct Way {
 #[derive(Serialize, Deserialize, Debug, JsonSchema)]
 pub struct Seen {
     /// The machine.
-    pub machine: Ipv4Addr,
+    pub machine: IpAddr,
     /// Its entry.
     #[serde(flatten)]
     pub sighting: Sighting,

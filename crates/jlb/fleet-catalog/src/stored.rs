@@ -2,19 +2,20 @@
 //! revisions in the same order. Fields of later releases are kept when the value is written again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use quorate_protocols::gossip::Roles;
 use quorate_protocols::jlb::membership::{Tenure, roles_after_removal};
-use quorate_protocols::jlb::{Affinity, Fleet, FleetMachine, Revision};
+use quorate_protocols::jlb::{Affinity, Fleet, FleetMachine, Revision, ServiceAddress};
 use ring::hmac;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::address::{self, node_of};
+use crate::service::{self, Objects};
 
 /// The key.
 pub const FLEET_KEY: &str = "quorate/jlb/fleet";
@@ -45,19 +46,22 @@ pub struct StoredFleet {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other_secret: Option<Secret>,
     /// The machines.
-    pub machines: BTreeMap<Ipv4Addr, StoredMachine>,
+    pub machines: BTreeMap<IpAddr, StoredMachine>,
     /// The hosts that get no new flows. They stay here while they are away, since a host is drained to be rebooted.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub draining: BTreeSet<Ipv4Addr>,
+    pub draining: BTreeSet<IpAddr>,
     /// When the flows of drained hosts end, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub deadlines: BTreeMap<Ipv4Addr, u64>,
+    pub deadlines: BTreeMap<IpAddr, u64>,
     /// What an operator has set for hosts. It outlasts their restarts.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub settings: BTreeMap<Ipv4Addr, HostSettings>,
+    pub settings: BTreeMap<IpAddr, HostSettings>,
     /// When hosts were taken for dead, in milliseconds since 1970. They may only be cut off.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub missing: BTreeMap<Ipv4Addr, u64>,
+    pub missing: BTreeMap<IpAddr, u64>,
+    /// The objects of services. A host that was started with `--serve` needs none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub services: Objects,
     #[serde(flatten)]
     later: Map<String, Value>,
 }
@@ -95,6 +99,12 @@ pub struct MachineProcess {
     /// Whether it has stopped or seems dead, while the machine keeps a role. It is then not the deputy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub away: bool,
+    /// The feature level of its release, from 15 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub level: Option<u32>,
+    /// Whether it was started with `--limit`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_limit: bool,
 }
 
 /// What overrules the flags of a host agent.
@@ -116,11 +126,17 @@ pub struct HostSettings {
 pub const AFFINITIES: [(&str, Affinity); 3] =
     [("flow", Affinity::Flow), ("client", Affinity::Client), ("none", Affinity::Datagram)];
 
+/// The affinity of this name. Without a known one, the packets of a flow stay together.
+#[must_use]
+pub fn affinity_named(name: Option<&str>) -> Affinity {
+    AFFINITIES.into_iter().find(|(own, _)| name == Some(own)).map(|(_, affinity)| affinity).unwrap_or_default()
+}
+
 /// A machine that seems dead, in one epoch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Suspect {
     /// Its address.
-    pub address: Ipv4Addr,
+    pub address: IpAddr,
     /// Its epoch.
     pub epoch: u64,
     /// The roles that it should lose.
@@ -140,6 +156,7 @@ impl StoredFleet {
             deadlines: BTreeMap::new(),
             settings: BTreeMap::new(),
             missing: BTreeMap::new(),
+            services: Objects::new(),
             later: Map::new(),
         }
     }
@@ -172,14 +189,22 @@ impl StoredFleet {
     fn check(&self) -> anyhow::Result<()> {
         ensure!(self.revision >> Revision::STORED_BITS == 0, "its revision is too large");
         ensure!(self.machines.len() <= MACHINES_MAX, "a fleet has at most {MACHINES_MAX} machines");
-        let mut quic_ids = BTreeSet::new();
+        service::check(&self.services).map_err(anyhow::Error::msg)?;
+        let families: BTreeSet<_> = self.machines.keys().map(IpAddr::is_ipv4).collect();
+        ensure!(families.len() <= 1, "the machines of a fleet have either all IPv4 or all IPv6 addresses");
+        let of_objects = self.services.values().flat_map(|object| object.services());
+        for ip in of_objects.map(|service| service.ip) {
+            ensure!(!self.machines.contains_key(&ip), "{ip} is the address of a machine, and a service needs its own");
+        }
+        let (mut quic_ids, mut nodes) = (BTreeSet::new(), BTreeSet::new());
         for (name, machine) in &self.machines {
-            ensure!(address::is_routable((*name).into()), "{name} cannot be the address of a machine");
+            ensure!(address::is_routable(*name), "{name} cannot be the address of a machine");
+            ensure!(nodes.insert(node_of(*name)), "{name} has the hash of another machine: give it another address");
             let id = machine.process.quic_server_id.filter(|id| !quic_ids.insert(*id));
             ensure!(id.is_none(), "two hosts have the QUIC server id {:08x}: give each its own", id.unwrap_or(0));
             for text in &machine.process.services {
                 let service = address::service(text).map_err(|why| anyhow!("{text:?}: {why}"))?;
-                let is_machine = matches!(service.ip, std::net::IpAddr::V4(ip) if self.machines.contains_key(&ip));
+                let is_machine = self.machines.contains_key(&service.ip);
                 ensure!(!is_machine, "{} is the address of a machine, and a service needs one of its own", service.ip);
             }
         }
@@ -201,14 +226,29 @@ impl StoredFleet {
         self.secrets().any(|own| other.secrets().any(|secret| secret == own))
     }
 
+    /// What a host serves: what an operator has set, or else what its `flags` name, or else the objects that are meant for it.
+    #[must_use]
+    pub fn served_by(&self, host: IpAddr, flags: &[ServiceAddress]) -> Vec<ServiceAddress> {
+        let set = self.settings.get(&host).and_then(|settings| settings.services.as_ref());
+        let set = Vec::from_iter(set.into_iter().flatten().flat_map(|text| address::service(text)));
+        if !set.is_empty() {
+            return set;
+        }
+        if !flags.is_empty() {
+            return flags.to_vec();
+        }
+        let own = self.services.values().filter(|object| object.hosts.is_empty() || object.hosts.contains(&host));
+        own.flat_map(|object| object.services()).collect()
+    }
+
     /// When the flows of a host end, if it is drained with a deadline.
     #[must_use]
-    pub fn deadline_ms(&self, host: Ipv4Addr) -> Option<u64> {
+    pub fn deadline_ms(&self, host: IpAddr) -> Option<u64> {
         self.deadlines.get(&host).copied().filter(|_| self.draining.contains(&host))
     }
 
     /// The hosts that were taken for dead, and may still have connections.
-    pub fn missed(&self, now_ms: u64) -> impl Iterator<Item = Ipv4Addr> {
+    pub fn missed(&self, now_ms: u64) -> impl Iterator<Item = IpAddr> {
         let is_back = |host| self.tenure(host).is_some_and(|tenure| tenure.roles.has(Roles::HOST_AGENT));
         let is_recent = move |since_ms: u64| Duration::from_millis(now_ms.saturating_sub(since_ms)) < MISSED_FOR;
         self.missing
@@ -218,7 +258,7 @@ impl StoredFleet {
     }
 
     /// Notes that a host has been taken for dead, and forgets those that are back or gone for good.
-    pub fn miss(&mut self, host: Ipv4Addr, now_ms: u64) {
+    pub fn miss(&mut self, host: IpAddr, now_ms: u64) {
         let missed: BTreeSet<_> = self.missed(now_ms).collect();
         self.missing.retain(|host, _| missed.contains(host));
         self.missing.insert(host, now_ms);
@@ -226,7 +266,7 @@ impl StoredFleet {
 
     /// The process that the fleet has at this address.
     #[must_use]
-    pub fn tenure(&self, address: Ipv4Addr) -> Option<Tenure> {
+    pub fn tenure(&self, address: IpAddr) -> Option<Tenure> {
         self.machines.get(&address).map(StoredMachine::tenure)
     }
 
@@ -262,17 +302,54 @@ impl StoredFleet {
     /// What the processes need of it.
     #[must_use]
     pub fn fleet(&self) -> Fleet {
-        let machines = self.machines.iter().map(|(name, machine)| {
-            let Tenure { epoch, roles } = machine.tenure();
-            let services: BTreeSet<_> =
-                machine.process.services.iter().flat_map(|text| address::service(text)).collect();
-            let services = services.into_iter().collect();
-            let named = AFFINITIES.into_iter().find(|(name, _)| machine.process.affinity.as_deref() == Some(name));
-            let (affinity, greets) = (named.map(|(_, affinity)| affinity).unwrap_or_default(), machine.process.greets);
-            let (is_draining, is_away) = (self.draining.contains(name), machine.process.away);
-            (node_of(*name), FleetMachine { epoch, roles, services, is_draining, affinity, greets, is_away })
-        });
-        Fleet::new(self.revision, machines.collect())
+        let machines =
+            self.machines.iter().map(|(address, machine)| (node_of(*address), self.entry(*address, machine)));
+        self.with_rules(Fleet::new(self.revision, machines.collect()))
+    }
+
+    /// What the processes need of one machine.
+    #[must_use]
+    pub fn entry(&self, address: IpAddr, machine: &StoredMachine) -> FleetMachine {
+        let Tenure { epoch, roles } = machine.tenure();
+        let process = &machine.process;
+        let services: BTreeSet<_> = process.services.iter().flat_map(|text| address::service(text)).collect();
+        FleetMachine {
+            epoch,
+            roles,
+            services: services.into_iter().collect(),
+            is_draining: self.draining.contains(&address),
+            affinity: affinity_named(process.affinity.as_deref()),
+            greets: process.greets,
+            is_away: process.away,
+            level: process.level.unwrap_or(0),
+            has_limit: process.has_limit || self.settings.get(&address).is_some_and(|set| set.limit.is_some()),
+            file_digest: 0,
+        }
+    }
+
+    /// Gives `fleet` the rules of the objects.
+    #[must_use]
+    pub fn with_rules(&self, fleet: Fleet) -> Fleet {
+        let objects = self.services.values();
+        fleet.with_rules(objects.flat_map(|object| object.services().map(|service| (service, object.rules()))))
+    }
+}
+
+impl From<&FleetMachine> for StoredMachine {
+    fn from(machine: &FleetMachine) -> Self {
+        let is_named = |(_, affinity): &(&str, Affinity)| *affinity == machine.affinity && *affinity != Affinity::Flow;
+        let process = MachineProcess {
+            epoch: machine.epoch,
+            roles: machine.roles.names().map(str::to_owned).collect(),
+            services: machine.services.iter().map(ToString::to_string).collect(),
+            quic_server_id: None,
+            affinity: AFFINITIES.into_iter().find(is_named).map(|(name, _)| name.to_owned()),
+            greets: machine.greets,
+            away: machine.is_away,
+            level: Some(machine.level).filter(|level| *level > 0),
+            has_limit: machine.has_limit,
+        };
+        Self { process, later: Map::new() }
     }
 }
 
@@ -294,6 +371,18 @@ fn role_named(name: &str) -> Option<Roles> {
 pub struct Secret(String);
 
 impl Secret {
+    /// The one that a fleet's file has.
+    #[must_use]
+    pub fn written(text: String) -> Self {
+        Self(text)
+    }
+
+    /// As a file has it.
+    #[must_use]
+    pub fn text(&self) -> &str {
+        &self.0
+    }
+
     /// A new one.
     #[must_use]
     pub fn drawn() -> Self {

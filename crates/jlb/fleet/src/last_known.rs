@@ -5,7 +5,7 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,7 +42,7 @@ struct Content {
 }
 
 impl LastKnown {
-    pub fn new(address: Ipv4Addr, folder: Option<&Path>) -> Self {
+    pub fn new(address: IpAddr, folder: Option<&Path>) -> Self {
         Self { folder: StateFolder::of("jlb", folder), name: format!("fleet-{address}.json") }
     }
 
@@ -57,6 +57,11 @@ impl LastKnown {
         };
         let path = folder.path().join(&self.name);
         read().inspect_err(|error| tracing::warn!("cannot use {}: {error:#}", path.display())).ok()?
+    }
+
+    /// A fleet that runs without a cluster has left the one of this file.
+    pub fn forget(&self) -> io::Result<()> {
+        self.folder.as_ref().map_or(Ok(()), |folder| folder.remove(&self.name))
     }
 
     /// Writes what the data path asks for, and tells it and `remembered` afterwards.

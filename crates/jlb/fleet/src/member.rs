@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use quorate_events::Backlog;
 use quorate_fleet_catalog::address::node_of;
 use quorate_fleet_catalog::stored::{FLEET_KEY, StoredFleet, StoredMachine, Suspect};
 use quorate_protocols::gossip::Roles;
-use quorate_protocols::jlb::Options;
 use quorate_protocols::jlb::membership::{Standing, may_join, may_remove, standing};
+use quorate_protocols::jlb::{Options, ServiceAddress};
 use quorate_runtime::clock;
 use quorate_timing::Backoff;
 use tokio::sync::{Mutex, Notify, mpsc, watch};
@@ -35,9 +35,11 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(1);
 const QUIET_FAILURES: u64 = 3;
 
 pub(crate) struct Member<'a> {
-    address: Ipv4Addr,
-    /// What the fleet should say about this machine, unless the operator has set other services.
+    address: IpAddr,
+    /// What the fleet should say about this machine, apart from its services.
     entry: StoredMachine,
+    /// What `--serve` names.
+    services: Vec<ServiceAddress>,
     options: Options,
     path: Option<Path>,
     /// The events that are yet to be sent to the cluster.
@@ -86,6 +88,7 @@ impl<'a> Member<'a> {
         Self {
             address: settings.address,
             entry,
+            services: settings.services.clone(),
             options: settings.options,
             path: datapath.path,
             backlog,
@@ -320,9 +323,9 @@ impl<'a> Member<'a> {
 
     fn entry_in(&self, fleet: &StoredFleet) -> StoredMachine {
         let mut entry = self.entry.clone();
-        let set = fleet.settings.get(&self.address).and_then(|settings| settings.services.clone());
-        if let Some(services) = set.filter(|services| !services.is_empty() && !entry.process.services.is_empty()) {
-            entry.process.services = services;
+        if entry.tenure().roles.has(Roles::HOST_AGENT) {
+            let services = fleet.served_by(self.address, &self.services);
+            entry.process.services = services.iter().map(ToString::to_string).collect();
         }
         entry
     }

@@ -93,7 +93,7 @@ fn put_machine(report: &Report, page: &mut Page) {
         let help = "Packets that the machine has dropped.";
         page.labelled(&[("reason", reason)], |page| page.counter("quorate_jlb_dropped_packets_total", help, *count));
     }
-    let role = if report.load.is_some() { "host-agent" } else { "ingress" };
+    let role = if report.load.is_some() && !report.flows.contains_key("ingress") { "host-agent" } else { "ingress" };
     for (service, traffic) in &report.services {
         page.labelled(&[("role", role), ("service", service)], |page| {
             page.counter("quorate_jlb_service_packets_total", "Packets that clients have sent.", traffic.packets);
@@ -123,6 +123,7 @@ fn put_host(report: &Report, page: &mut Page) {
 
 fn put_ingress(report: &Report, page: &mut Page) {
     page.gauge("quorate_jlb_announced_addresses", "Addresses with a route to announce.", report.announced.len());
+    page.gauge("quorate_jlb_held_addresses", "Addresses for which it answers in its local network.", report.held.len());
     page.counter("quorate_jlb_resets_total", "Packets answered with a reset or with port unreachable.", report.resets);
     for (service, probe) in &report.probes {
         page.labelled(&[("service", service)], |page| {

@@ -1,6 +1,6 @@
 //! The events of a machine. Each tells a change of the fleet that this machine has written, so no change is told twice.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use quorate_datapath::{Path, Suspicion};
@@ -8,7 +8,7 @@ use quorate_events::{Kind, Notice};
 use quorate_fleet_catalog::stored::{StoredFleet, StoredMachine};
 
 /// The first join of a process. It found the fleet `before`.
-pub(crate) fn joined(me: Ipv4Addr, entry: &StoredMachine, path: Option<Path>, before: &StoredFleet) -> Notice {
+pub(crate) fn joined(me: IpAddr, entry: &StoredMachine, path: Option<Path>, before: &StoredFleet) -> Notice {
     let start = if before.machines.contains_key(&me) { "has started again" } else { "has started" };
     let path = path.map(|path| format!(", on the path {}", path.name())).unwrap_or_default();
     let drained = if before.draining.contains(&me) { "; it is still drained" } else { "" };
@@ -18,7 +18,7 @@ pub(crate) fn joined(me: Ipv4Addr, entry: &StoredMachine, path: Option<Path>, be
 }
 
 /// A further join of a process whose last one was `earlier` ago. It found the fleet `before`.
-pub(crate) fn rejoined(me: Ipv4Addr, entry: &StoredMachine, before: &StoredFleet, earlier: Duration) -> Notice {
+pub(crate) fn rejoined(me: IpAddr, entry: &StoredMachine, before: &StoredFleet, earlier: Duration) -> Notice {
     let kept = before.machines.get(&me).map(|machine| &machine.process.roles[..]).unwrap_or_default();
     let lost: Vec<_> = entry.process.roles.iter().filter(|role| !kept.contains(role)).map(String::as_str).collect();
     let what = if lost.is_empty() {
@@ -31,7 +31,7 @@ pub(crate) fn rejoined(me: Ipv4Addr, entry: &StoredMachine, before: &StoredFleet
 }
 
 /// A machine took the roles `lost` from a suspect.
-pub(crate) fn removed(me: Ipv4Addr, suspicion: &Suspicion, lost: &[String], revision: u64) -> Notice {
+pub(crate) fn removed(me: IpAddr, suspicion: &Suspicion, lost: &[String], revision: u64) -> Notice {
     let Suspicion { suspect, evidence, alive } = suspicion;
     let message =
         format!("the machine {} was removed from the fleet of JLB as {}", suspect.address, lost.join(" and "));
@@ -41,7 +41,7 @@ pub(crate) fn removed(me: Ipv4Addr, suspicion: &Suspicion, lost: &[String], revi
 }
 
 /// A process that stops gave up the roles `lost`.
-pub(crate) fn left(me: Ipv4Addr, lost: &[String]) -> Notice {
+pub(crate) fn left(me: IpAddr, lost: &[String]) -> Notice {
     Notice::new(Kind::JlbLeft, format!("the machine {me} left the fleet of JLB as {}", lost.join(" and ")))
         .because("its process was told to stop")
 }

@@ -7,14 +7,14 @@
 //! | has none | has none, or one that has ended | founds a fleet |
 //! | does not answer | has a fleet with this machine | takes that: after a second if its machines answer, else after four |
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_fleet_catalog::inquiry::ask_all;
 use quorate_fleet_catalog::stored::{StoredFleet, StoredMachine};
 use quorate_protocols::jlb::Memory;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::last_known::LastKnown;
 use crate::store::FleetStore;
@@ -32,23 +32,32 @@ pub(crate) struct Found {
 
 impl Found {
     /// The deputy admits only a greater epoch, and a clock may have been set back.
-    pub fn last_epoch(&self, address: Ipv4Addr) -> u64 {
+    pub fn last_epoch(&self, address: IpAddr) -> u64 {
         self.fleet.tenure(address).map_or(0, |tenure| tenure.epoch).max(self.memory.epoch)
     }
 }
 
-/// Also finds out whether the machine would fit in, before the kernel is changed.
+/// Whether the fleet of a file is in the cluster that this file names.
+pub(crate) async fn has_moved(store: &mut FleetStore, disk: &LastKnown, of_file: &StoredFleet) -> bool {
+    if disk.read().is_some() {
+        return true;
+    }
+    matches!(timeout(PATIENCE, store.read()).await, Ok(Ok(Some(fleet))) if fleet.is_same_fleet(of_file))
+}
+
+/// `first` is the fleet to found. Also finds out whether the machine would fit in, before the kernel is changed.
 pub(crate) async fn find(
     store: &mut FleetStore,
     disk: &LastKnown,
-    address: Ipv4Addr,
+    address: IpAddr,
     entry: &StoredMachine,
+    first: StoredFleet,
 ) -> anyhow::Result<Found> {
     let last = disk.read();
     let in_cluster = async {
         let known = match (store.read().await?, &last) {
             (None, Some((fleet, _))) if ask_all(fleet, None).await.has_any() => fleet.clone(),
-            _ => StoredFleet::founded(),
+            _ => first,
         };
         let fits = |fleet: &mut StoredFleet| {
             let mut trial = fleet.clone();

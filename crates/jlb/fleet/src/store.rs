@@ -65,6 +65,11 @@ impl FleetStore {
         })
     }
 
+    /// Writes the first fleet, unless another machine was faster.
+    pub(crate) async fn found(&mut self, fleet: &StoredFleet) -> anyhow::Result<()> {
+        self.session.put_if(KEY, 0, fleet.write()?.into()).await.map(drop).map_err(explain)
+    }
+
     /// The fleet, and the revision in which its key was written. That is 0 without a key.
     async fn get(&mut self) -> anyhow::Result<(Option<StoredFleet>, i64)> {
         let (_, found) = self.session.get(KEY).await.map_err(explain)?;

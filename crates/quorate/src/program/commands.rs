@@ -113,7 +113,7 @@ pub enum Command {
     /// Send the replies of hosts to clients.
     Egress(Box<Machine>),
     /// Look at JLB, the packet balancer that survives the loss of any machine; drain its hosts.
-    Jlb(WithVerb<jlb::JlbCommand>),
+    Jlb(jlb::JlbArgs),
     /// Give keys with a prefix a keyspace of their own, on other nodes or on one alone.
     Keyspace(WithVerb<keyspace::KeyspaceCommand>),
     /// Show the members of chains, and change how many there are.
@@ -215,6 +215,7 @@ impl Command {
             Self::Ingress(flags) | Self::Tracker(flags) | Self::HostAgent(flags) | Self::Egress(flags) => {
                 flags.log.settings()
             }
+            Self::Jlb(jlb::JlbArgs { verb: jlb::JlbCommand::Run { log, .. }, .. }) => log.settings(),
             Self::Target(WithVerb { verb: targets::TargetCommand::Register(args), .. }) => args.log.settings(),
             _ => return None,
         })
@@ -297,7 +298,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         Command::Service(WithVerb { remote, verb }) => block_on(service::service(&remote, *verb)),
         Command::Target(WithVerb { remote, verb }) => block_on(targets::target(&remote, verb)),
         Command::Rollout(WithVerb { remote, verb }) => block_on(rollout::rollout(&remote, verb)),
-        Command::Jlb(WithVerb { remote, verb }) => block_on(jlb::jlb(&remote, verb)),
+        Command::Jlb(args) => block_on(jlb::jlb(args)),
         Command::Chain(WithVerb { remote, verb }) => block_on(chain::chain(&remote, verb)),
         Command::Rebalance(WithArgs { remote, args }) => block_on(rebalance::rebalance(&remote, args)),
         Command::Node(WithVerb { remote, verb }) => block_on(node::node(&remote, verb)),

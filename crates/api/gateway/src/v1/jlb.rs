@@ -3,7 +3,7 @@
 //! The fleet is an ordinary key, so the frontend checks each read and write of it. [`inquiry`] says what a node sends to the addresses in
 //! that key, and what it takes from them.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 use quorate_events::{Kind, Notice};
@@ -37,7 +37,7 @@ const ATTEMPTS_MAX: usize = 32;
 
 static INQUIRIES: Semaphore = Semaphore::const_new(INQUIRIES_MAX);
 
-const ADDRESS: Parameter = in_path("address", "The machine's IPv4 address.");
+const ADDRESS: Parameter = in_path("address", "The machine's address.");
 
 routes! {
     |services, name, head, body|
@@ -168,8 +168,8 @@ async fn change(services: &Services, change: Change, address: &str, head: &Head)
 }
 
 async fn write(services: &Services, change: Change, address: &str) -> Served<Changed> {
-    let address = address.parse::<Ipv4Addr>();
-    let address = address.map_err(|_| Refused::bad_request("a machine is named by its IPv4 address, like 10.0.0.5"))?;
+    let address = text(&decoded(address)).parse::<IpAddr>();
+    let address = address.map_err(|_| Refused::bad_request("a machine is named by its IP address, like 10.0.0.5"))?;
     for _ in 0..ATTEMPTS_MAX {
         let (written_at, fleet) = read(services).await?.ok_or_else(|| Refused::not_found(NO_FLEET))?;
         let planned = change.clone();
@@ -188,7 +188,7 @@ async fn write(services: &Services, change: Change, address: &str) -> Served<Cha
 }
 
 /// The revision of the fleet that has the change, and the key's next value unless the key has the change already.
-fn plan(fleet: &StoredFleet, change: &Change, address: Ipv4Addr) -> Result<(u64, Option<String>), Refused> {
+fn plan(fleet: &StoredFleet, change: &Change, address: IpAddr) -> Result<(u64, Option<String>), Refused> {
     let mut next = fleet.clone();
     change.apply(&mut next, address).map_err(|rejected| match rejected {
         Rejected::NoMachine(_) => Refused::not_found(rejected.to_string()),
@@ -202,7 +202,7 @@ fn plan(fleet: &StoredFleet, change: &Change, address: Ipv4Addr) -> Result<(u64,
     Ok((next.revision, Some(value)))
 }
 
-fn notice(change: &Change, address: Ipv4Addr, revision: u64, client: Option<SocketAddr>) -> Notice {
+fn notice(change: &Change, address: IpAddr, revision: u64, client: Option<SocketAddr>) -> Notice {
     let notice = match change {
         Change::Set(_) => Notice::new(Kind::JlbSet, format!("the host {address} of JLB has new settings")),
         Change::Reset => Notice::new(Kind::JlbSet, format!("the host {address} of JLB goes by its flags again")),

@@ -1,6 +1,6 @@
 //! The machines of a JLB, as the control log has them at one revision.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::fmt;
 use core::net::IpAddr;
@@ -9,6 +9,9 @@ use quorate_model::NodeId;
 
 use super::{Amendment, ServiceAddress, Transport};
 use crate::gossip::Roles;
+
+/// The feature level of this release. Only a machine of this level is sent bids, probes and mean loads.
+pub const LEVEL: u32 = 15;
 
 /// Numbers the fleets.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -64,6 +67,22 @@ pub enum Affinity {
     Datagram,
 }
 
+impl Affinity {
+    /// What it means for this service.
+    fn of(self, service: &ServiceAddress) -> Self {
+        if self == Self::Datagram && service.transport == Transport::Tcp { Self::Flow } else { self }
+    }
+}
+
+/// What the object of a service says about its flows.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+pub struct Rules {
+    /// In the place of the affinity of its hosts.
+    pub affinity: Affinity,
+    /// Whether a host whose check fails gets no flow, even if no host is better.
+    pub needs_check: bool,
+}
+
 /// One machine.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct FleetMachine {
@@ -81,6 +100,12 @@ pub struct FleetMachine {
     pub greets: bool,
     /// Whether its process has stopped or seems dead, while the machine keeps a role.
     pub is_away: bool,
+    /// The feature level of its release; 0 for a release before [`LEVEL`].
+    pub level: u32,
+    /// Whether its operator has given it a limit.
+    pub has_limit: bool,
+    /// Without a cluster: a hash of the services in its file. So a new rule makes a new view, with which the processes get that rule.
+    pub file_digest: u64,
 }
 
 /// All machines.
@@ -94,6 +119,8 @@ pub struct Fleet {
     services: BTreeMap<ServiceAddress, Vec<NodeId>>,
     /// Of each service whose hosts agree on one.
     affinities: BTreeMap<ServiceAddress, Affinity>,
+    /// The services whose flows need a host that passes its check.
+    checked: BTreeSet<ServiceAddress>,
     all_greet: bool,
     deputy: Option<NodeId>,
 }
@@ -108,8 +135,7 @@ impl Fleet {
         for (node, machine) in fleet.machines.iter().filter(|(_, machine)| machine.roles.has(Roles::HOST_AGENT)) {
             for service in &machine.services {
                 fleet.services.entry(*service).or_default().extend((!machine.is_draining).then_some(*node));
-                let is_meant = machine.affinity != Affinity::Datagram || service.transport == Transport::Udp;
-                let own = if is_meant { machine.affinity } else { Affinity::Flow };
+                let own = machine.affinity.of(service);
                 let agreed = fleet.affinities.entry(*service).or_insert(own);
                 if *agreed != own {
                     *agreed = Affinity::Flow;
@@ -120,6 +146,30 @@ impl Fleet {
         fleet.all_greet = fleet.machines.values().all(|machine| machine.greets);
         fleet.deputy = fleet.machines.iter().find(|(_, it)| fleet.all_greet && is_fit(it)).map(|(node, _)| *node);
         fleet
+    }
+
+    /// This fleet, with the rules of the services that have an object.
+    #[must_use]
+    pub fn with_rules(mut self, all: impl Iterator<Item = (ServiceAddress, Rules)>) -> Self {
+        for (service, rules) in all {
+            self.affinities.insert(service, rules.affinity.of(&service));
+            if rules.needs_check {
+                self.checked.insert(service);
+            }
+        }
+        self
+    }
+
+    /// Whether a host whose check fails gets no flow of this service.
+    #[must_use]
+    pub fn needs_check(&self, service: &ServiceAddress) -> bool {
+        self.checked.contains(service)
+    }
+
+    /// Whether a machine has a role, and is of this release or a later one.
+    #[must_use]
+    pub fn is_current(&self, node: NodeId) -> bool {
+        self.machines.get(&node).is_some_and(|machine| machine.level >= LEVEL)
     }
 
     /// This stored fleet, with what its deputy has changed.

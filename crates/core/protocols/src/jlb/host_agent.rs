@@ -181,7 +181,11 @@ impl<D: FlowDirectory> HostAgent<D> {
         let has_room = self.reserved.len() + self.open.len() < self.options.room_for(&flow);
         let is_able = self.takes_part_in(ballot.revision) && has_room;
         let verdict = self.unfit.get(&flow.service).copied();
-        let is_willing = is_last || (verdict.is_none() && self.load() < self.options.limit);
+        // The tracker's news may be old, and a replica must not take a single write. A flow that it claims is no new one.
+        let is_barred = self.fleet.needs_check(&flow.service)
+            && verdict >= Some(Reason::Check)
+            && !self.claims.flows.contains(&flow);
+        let is_willing = (is_last && !is_barred) || (verdict.is_none() && self.load() < self.options.limit);
         if !(is_new && is_current && is_able && is_willing) {
             let load = is_able.then(|| Load { reason: verdict.unwrap_or(Reason::Limit), flows: self.load() });
             return send(cx, Service::Tracker, tracker, PeerMessage::Rejected { flow, ballot, load });

@@ -70,6 +70,29 @@ impl HostLoads {
         if peer.news.is_none() { Some(Reason::Silent) } else { peer.unfit.get(service).copied() }
     }
 
+    /// The hosts that may get a new flow of the service at all.
+    pub(super) fn takers(&self, fleet: &Fleet, service: &ServiceAddress) -> Vec<NodeId> {
+        let may_take =
+            |host: &NodeId| !fleet.needs_check(service) || self.verdict(*host, service) < Some(Reason::Check);
+        fleet.hosts_of(service).iter().copied().filter(may_take).collect()
+    }
+
+    /// For each fit host of a service that has several, its load if all had loads by their weights, in [`LOAD_STEPS`].
+    ///
+    /// There is none if a host has a limit of its operator. The others would reject flows early, and so push that host over its limit.
+    #[must_use]
+    pub fn mean_loads(&self, fleet: &Fleet, service: &ServiceAddress) -> Vec<(NodeId, u32)> {
+        let hosts = self.fittest(fleet.hosts_of(service), service);
+        let finds_limit = |host: &NodeId| fleet.is_current(*host) && !fleet.machines()[host].has_limit;
+        if hosts.len() < 2 || !hosts.iter().all(finds_limit) {
+            return Vec::new();
+        }
+        let weights: u64 = hosts.iter().map(|host| self.weight(*host)).sum();
+        let loads: u64 = hosts.iter().filter_map(|host| self.news(*host)).map(|news| u64::from(news.load)).sum();
+        let mean = |host| u32::try_from(loads.saturating_mul(self.weight(host)) / weights).unwrap_or(u32::MAX);
+        hosts.iter().map(|host| (*host, mean(*host))).collect()
+    }
+
     /// The hosts at which a flow would not fail. If there are none, those with the mildest reason.
     pub(super) fn usable(&self, hosts: &[NodeId], service: &ServiceAddress) -> Vec<NodeId> {
         least(hosts, |host| self.verdict(host, service).filter(|reason| reason.is_grave()))
@@ -87,7 +110,7 @@ impl HostLoads {
     /// The fittest hosts of a service, each with its share.
     #[must_use]
     pub fn shares(&self, fleet: &Fleet, service: &ServiceAddress) -> Vec<(NodeId, u64)> {
-        self.shares_of(&self.fittest(fleet.hosts_of(service), service))
+        self.shares_of(&self.fittest(&self.takers(fleet, service), service))
     }
 
     fn shares_of(&self, hosts: &[NodeId]) -> Vec<(NodeId, u64)> {

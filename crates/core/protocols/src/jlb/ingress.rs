@@ -106,10 +106,8 @@ impl<D: FlowDirectory> Ingress<D> {
 
     fn spread(&self, packet: Packet, cx: &mut Context<'_, Self>) {
         let service = packet.flow.service;
-        match self
-            .host_loads
-            .draw(&self.host_loads.fittest(self.fleet.hosts_of(&service), &service), packet.flow.digest())
-        {
+        let hosts = self.host_loads.fittest(&self.host_loads.takers(&self.fleet, &service), &service);
+        match self.host_loads.draw(&hosts, packet.flow.digest()) {
             Some(host) => send(cx, Service::HostAgent, host, PeerMessage::Forward(packet)),
             None => output(cx, LocalMessage::Dropped(Dropped::Refused, 1)),
         }
@@ -191,7 +189,8 @@ impl<D: FlowDirectory> Ingress<D> {
     fn give_up(&mut self, flow: Flow, why: Dropped, cx: &mut Context<'_, Self>) {
         let mut packets = self.release(flow, cx);
         output(cx, LocalMessage::Dropped(why, packets.len() as u32));
-        if let Some(last) = packets.pop().filter(|_| why == Dropped::NoFlow) {
+        let is_final = why == Dropped::NoFlow || (why == Dropped::Refused && self.fleet.needs_check(&flow.service));
+        if let Some(last) = packets.pop().filter(|_| is_final) {
             output(cx, LocalMessage::Lost(last));
         }
     }

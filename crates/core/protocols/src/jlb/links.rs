@@ -108,6 +108,13 @@ impl Links {
         self.links.get(&to)?.relay
     }
 
+    /// Whether messages pass between this machine and `peer` in both directions, without a relay.
+    #[must_use]
+    pub fn is_direct(&self, peer: NodeId) -> bool {
+        let is_direct = |link: &Link| link.hearing() == Hearing::Directly && link.relay.is_none() && !link.is_silent();
+        self.links.get(&peer).is_some_and(is_direct)
+    }
+
     /// The peers that are reached only through another machine, each with that machine.
     pub fn detours(&self) -> impl Iterator<Item = (NodeId, NodeId)> {
         self.links.iter().filter_map(|(peer, link)| Some((*peer, link.relay?)))
@@ -223,7 +230,9 @@ fn are_peers(fleet: &Fleet, one: NodeId, other: NodeId) -> bool {
         (own.has(Roles::TRACKER) && other != Roles::EGRESS) || (own.has(Roles::HOST_AGENT) && serves_hosts)
     };
     let has_deputy = fleet.deputy().is_some_and(|deputy| deputy == one || deputy == other);
-    let is_needed = has_deputy || needs(first.roles, second.roles) || needs(second.roles, first.roles);
+    // Only a roster has machines without a role, and wants to hear when they are back.
+    let is_absent = first.roles == Roles::default() || second.roles == Roles::default();
+    let is_needed = has_deputy || is_absent || needs(first.roles, second.roles) || needs(second.roles, first.roles);
     one != other && first.greets && second.greets && is_needed
 }
 

@@ -1,16 +1,19 @@
 //! The messages, alarms and records of JLB.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
+use core::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 use quorate_model::{NodeId, Service};
 
+use super::roster::{Roll, View};
+use super::takeover::Bids;
 use super::{
-    Amendment, DEPUTY, Fleet, Flow, Hearing, LINKS, Load, Memory, News, Packet, Reason, Revision, Seal, ServiceAddress,
-    Stage,
+    Amendment, Candidacy, DEPUTY, Fleet, Flow, Hearing, LINKS, Load, Memory, News, Packet, Precedence, ROSTER, Reason,
+    Revision, Seal, ServiceAddress, Stage, TAKEOVER,
 };
 
 /// The most flows in one message. So many fit into a datagram of 1,400 bytes.
@@ -74,6 +77,18 @@ pub enum LocalMessage {
     Close(Vec<Flow>),
     /// From any role: so many packets were dropped.
     Dropped(Dropped, u32),
+    /// To the roster: this is what the machine wants to be from now on.
+    Candidacy(Arc<Candidacy>),
+    /// From the roster: the roles are to act on this fleet.
+    Agreed(Arc<Fleet>),
+    /// To the takeover: the ingress can serve these addresses of its local networks.
+    Able(BTreeSet<IpAddr>),
+    /// To the takeover: another machine answers for this address.
+    Rival(IpAddr, Precedence),
+    /// From the takeover: ask the network which machine has this address.
+    Ask(IpAddr),
+    /// From the takeover: tell the network that this machine has this address.
+    Announce(IpAddr),
 }
 
 /// Why packets were dropped.
@@ -216,6 +231,27 @@ pub enum PeerMessage {
     Amended(Amendment),
     /// Deputy or tracker to trackers.
     Sealed(Seal),
+    /// Between the rosters of two peers.
+    Roll(Roll),
+    /// Leader to member.
+    View(Arc<View>),
+    /// Between ingresses.
+    Bids(Bids),
+    /// First tracker to host: at the mean of its fellows, a host of its weight has this load, in [`LOAD_STEPS`](super::LOAD_STEPS).
+    MeanLoad(u32),
+    /// Between the probes of two machines.
+    Probe(ProbeMessage),
+}
+
+/// How machines help each other to try the way of a client's packet. No process takes these.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum ProbeMessage {
+    /// Host to ingress: forward this packet to me, as you would a client's.
+    Bounce(Packet),
+    /// Ingress to any machine: send this number to this address of mine, where my kernel takes it for a client's packet.
+    Enter(SocketAddr, u64),
+    /// Ingress to ingresses: such a packet has reached me at this address.
+    Entered(SocketAddr),
 }
 
 impl PeerMessage {
@@ -234,7 +270,9 @@ impl PeerMessage {
             Self::Rejected { .. } | Self::Recalled { .. } | Self::Sealed(_) => &[Service::Tracker],
             Self::Hello { .. } => &[LINKS],
             Self::Admit { .. } | Self::Amended(_) => &[DEPUTY],
-            Self::Relay { .. } => &[],
+            Self::Roll(_) | Self::View(_) => &[ROSTER],
+            Self::Bids(_) => &[TAKEOVER],
+            Self::Relay { .. } | Self::MeanLoad(_) | Self::Probe(_) => &[],
         }
     }
 }
@@ -244,8 +282,10 @@ impl LocalMessage {
     #[must_use]
     pub fn receivers(&self) -> &'static [Service] {
         match self {
-            Self::Fleet(_) => &[LINKS, Service::Ingress, Service::Tracker, Service::HostAgent, Service::Egress],
-            Self::Heard(..) => &[DEPUTY, Service::Ingress, Service::Tracker, Service::HostAgent],
+            Self::Fleet(_) => {
+                &[LINKS, Service::Ingress, Service::Tracker, Service::HostAgent, Service::Egress, TAKEOVER]
+            }
+            Self::Heard(..) => &[DEPUTY, Service::Ingress, Service::Tracker, Service::HostAgent, ROSTER],
             Self::Floor(_) | Self::Dead(_) => &[DEPUTY],
             _ => &[], // for the kernel or the disk
         }
@@ -271,6 +311,8 @@ pub enum Timer {
     Round,
     /// Ask to be admitted, or repeat the amendment.
     Amend,
+    /// Bid for addresses, and ask or tell the network.
+    Bid,
 }
 
 /// A change of the flow table in the kernel, which outlives the process.

@@ -20,7 +20,8 @@
 //! | host      | it has joined again        | claims them                            | primary: Find                     |
 //!
 //! The control log numbers each [`Fleet`] with a revision, and a [`deputy`] stands in while it is away. In one revision, a flow has one
-//! primary and one secondary tracker. [`Links`] carry the messages around a path that loses them.
+//! primary and one secondary tracker. [`Links`] carry the messages around a path that loses them. A fleet without a cluster gets its
+//! revisions from the [`roster`]. The [`takeover`] chooses the ingress for an address of the local network.
 //!
 //! **Why a flow is open at one host only.** Call a placement *usable* from the moment a primary tells its ballot to an ingress until its
 //! host has closed or cancelled it.
@@ -53,6 +54,8 @@ mod ingress;
 mod links;
 pub mod membership;
 mod message;
+pub mod roster;
+pub mod takeover;
 mod tracker;
 mod wire;
 
@@ -62,15 +65,19 @@ use core::time::Duration;
 pub use deputy::{Amendment, Deputy, Memory, Seal};
 pub use directory::{FlowDirectory, Rendezvous, Trackers};
 pub use egress::Egress;
-pub use fleet::{Affinity, Fleet, FleetMachine, Revision};
+pub use fleet::{Affinity, Fleet, FleetMachine, LEVEL, Revision, Rules};
 pub use flow::{Flow, Packet, ServiceAddress, Stage, Transport};
 pub use health::{LOAD_STEPS, Load, News, Reason, WEIGHT};
 pub use host_agent::{Decision, HostAgent};
 pub use host_loads::HostLoads;
 pub use ingress::Ingress;
 pub use links::{Hearing, Links};
-pub use message::{Ballot, Dropped, LocalMessage, Message, PAGE_FLOWS_MAX, PeerMessage, Placement, Record, Timer};
+pub use message::{
+    Ballot, Dropped, LocalMessage, Message, PAGE_FLOWS_MAX, PeerMessage, Placement, ProbeMessage, Record, Timer,
+};
 use quorate_model::{Context, NodeId, Pid, Process, Service};
+pub use roster::{Candidacy, ROSTER_MACHINES_MAX, Roster};
+pub use takeover::{Precedence, Takeover};
 pub use tracker::Tracker;
 
 /// The settings of all roles.
@@ -165,12 +172,24 @@ pub enum Mutant {
     RecallsEarly,
     /// No machine tries another way to a peer.
     NeverRelays,
+    /// A host keeps its flows when it comes from another part of the network.
+    MergesFlows,
+    /// A host answers the recall of a view that it does not have.
+    RecallsAcrossViews,
+    /// An ingress holds an address although another machine has answered for it.
+    TakesUnasked,
+    /// Of two holders of an address, neither lets it go.
+    NeverYields,
 }
 
 /// The address of a machine's [`Links`]. No other gossip runs among these processes.
 pub const LINKS: Service = Service::Gossip;
 /// The address of a machine's [`Deputy`], which is the swami of a fleet.
 pub const DEPUTY: Service = Service::Swami;
+/// The address of a machine's [`Roster`], which takes the place of the control log.
+pub const ROSTER: Service = Service::Consensus;
+/// The address of a machine's [`Takeover`], which proposes the machine as the holder of addresses.
+pub const TAKEOVER: Service = Service::Proposer;
 
 /// The process of `service` on a machine.
 #[must_use]

@@ -79,6 +79,11 @@ impl<D: FlowDirectory> Tracker<D> {
         &self.placements
     }
 
+    /// What it has heard about the other machines.
+    pub fn host_loads(&self) -> &HostLoads {
+        &self.host_loads
+    }
+
     /// The revision of the last fleet that it has heard of.
     pub fn revision(&self) -> Revision {
         self.revision

@@ -4,9 +4,10 @@ use core::net::SocketAddr;
 
 use quorate_model::{DecodeError, Reader, Wire, Writer, wire_enum, wire_struct};
 
+use super::roster::{Roll, View, ViewName};
 use super::{
-    Affinity, Amendment, Ballot, Fleet, FleetMachine, Flow, Hearing, Load, Memory, News, Packet, PeerMessage,
-    Placement, Reason, Revision, Seal, ServiceAddress, Stage, Transport,
+    Affinity, Amendment, Ballot, Candidacy, Fleet, FleetMachine, Flow, Hearing, Load, Memory, News, Packet,
+    PeerMessage, Placement, ProbeMessage, Reason, Revision, Seal, ServiceAddress, Stage, Transport,
 };
 
 impl Wire for ServiceAddress {
@@ -69,7 +70,23 @@ wire_struct!(News { revision, reaches_tracker, weight, load, verdicts, is_settle
 wire_struct!(Amendment { revision, dismissed, epochs });
 wire_struct!(Memory { epoch, floor, amendment });
 wire_struct!(Seal { epoch, since, until });
-wire_struct!(FleetMachine { epoch, roles, services, is_draining, affinity, greets, is_away });
+wire_struct!(FleetMachine {
+    epoch,
+    roles,
+    services,
+    is_draining,
+    affinity,
+    greets,
+    is_away,
+    level,
+    has_limit,
+    file_digest
+});
+wire_struct!(ViewName { revision, leader, epoch });
+wire_struct!(View { name, parent, machines });
+wire_struct!(Candidacy { machine, listed, names_cluster });
+wire_struct!(Roll { candidacy, leader, view });
+wire_enum! { ProbeMessage, "message of a probe", 1 => Bounce(packet), 2 => Enter(address, number), 3 => Entered(address), }
 
 impl Wire for Fleet {
     fn encode(&self, out: &mut Writer) {
@@ -113,6 +130,11 @@ wire_enum! { PeerMessage, "message of JLB",
     20 => Admit { stored, epoch },
     21 => Amended(amendment),
     22 => Sealed(seal),
+    23 => Roll(roll),
+    24 => View(view),
+    25 => Bids(bids),
+    26 => MeanLoad(load),
+    27 => Probe(message),
 }
 
 #[cfg(test)]

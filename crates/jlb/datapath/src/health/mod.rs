@@ -21,6 +21,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 pub use self::check::Check;
+pub(crate) use self::check::run_checks;
 use self::cpu::Cpu;
 pub(crate) use self::knocks::Knocks;
 use crate::HostOptions;

@@ -10,13 +10,17 @@ use quorate_model::Service;
 use quorate_protocols::jlb::{DEPUTY, Flow, LocalMessage, Memory, Reason, ServiceAddress};
 use tokio::sync::oneshot;
 
+use super::Plan;
 use super::roles::RunningRoles;
 use crate::health::Sample;
-use crate::network::{Applied, Devices};
-use crate::report::Question;
+use crate::network::{Applied, Devices, Remark};
+use crate::report::{Asked, Question};
 
 pub(crate) enum Command {
     Fleet(Arc<StoredFleet>, oneshot::Sender<()>),
+    Plan(Box<Plan>),
+    /// Asks for the fleet of a machine without a cluster, and whether this machine may move it into one.
+    Standing(oneshot::Sender<(Arc<StoredFleet>, bool)>),
     Remembered(Memory),
     /// These flows have a socket.
     Connections(Vec<Flow>),
@@ -25,15 +29,18 @@ pub(crate) enum Command {
     /// All connections have been named. These services have some.
     Sweep(BTreeSet<ServiceAddress>),
     Sampled(Sample),
-    /// Whether the health check with this number passes.
-    Checked(usize, bool),
+    /// Whether the health check with this name passes.
+    Checked(String, bool),
     Repaired(anyhow::Result<(Applied, Devices)>),
     /// The addresses that have a route to announce, or why none has.
     Announced(Result<BTreeSet<IpAddr>, String>),
     Probed(ServiceAddress, Probe),
+    Remarked(Remark),
     Stop,
     HasConnections(oneshot::Sender<bool>),
-    Report(Question, oneshot::Sender<Report>),
+    Report(oneshot::Sender<Report>),
+    /// The answer is JSON.
+    Question(Question, oneshot::Sender<Vec<u8>>),
 }
 
 impl RunningRoles {
@@ -43,6 +50,12 @@ impl RunningRoles {
                 self.on_stored(stored);
                 let _ = done.send(()); // the process may be ending
             }
+            Command::Plan(plan) => self.on_plan(*plan),
+            Command::Standing(reply) => {
+                let may_move = self.listed.as_ref().is_some_and(|listed| listed.roster.process.may_move(self.node()));
+                let _ = reply.send((Arc::clone(&self.stored), may_move)); // the process may be ending
+            }
+            Command::Remarked(remark) => self.on_remarked(remark),
             Command::Remembered(memory) => {
                 self.tell(Service::HostAgent, LocalMessage::Remembered(memory.clone()));
                 self.tell(DEPUTY, LocalMessage::Remembered(memory));
@@ -51,9 +64,9 @@ impl RunningRoles {
             Command::Translated(services) => self.on_translated(services),
             Command::Sweep(connected) => self.sweep(connected),
             Command::Sampled(sample) => self.on_sampled(sample),
-            Command::Checked(number, is_passed) => {
+            Command::Checked(name, is_passed) => {
                 if let Some(host) = &mut self.host {
-                    host.checked.insert(number, is_passed);
+                    host.verdicts.checked.insert(name, is_passed);
                 }
                 self.judge();
             }
@@ -82,12 +95,19 @@ impl RunningRoles {
             Command::HasConnections(reply) => {
                 _ = reply.send(self.host.as_ref().is_some_and(|it| !it.connected.is_empty()))
             }
-            Command::Report(question, reply) => {
-                if question.is_allowed(&self.stored, self.settings.address) {
-                    let _ = reply.send(self.report(question.client)); // the asker may have left
-                }
-            }
+            Command::Report(reply) => _ = reply.send(self.report(None)),
+            Command::Question(question, reply) => self.on_question(&question, reply),
         }
+    }
+
+    fn on_question(&mut self, question: &Question, reply: oneshot::Sender<Vec<u8>>) {
+        let answer = match question.read(&self.stored, self.settings.address) {
+            Some(Asked::Report(client)) => serde_json::to_vec(&self.report(client)),
+            Some(Asked::Fleet) => self.fleet_for_operators(),
+            Some(Asked::Order(order)) => return self.on_order(order, reply),
+            None => return,
+        };
+        let _ = reply.send(answer.unwrap_or_default()); // the asker may have left
     }
 
     fn sweep(&mut self, connected: BTreeSet<ServiceAddress>) {
@@ -99,6 +119,7 @@ impl RunningRoles {
         if let Some(host) = &mut self.host {
             // Datagrams open flows also where no server listens.
             let talking = swept.talking.into_iter().filter(|it| host.unfit.get(it) != Some(&Reason::NotListening));
+            connected.iter().for_each(|service| host.probes.on_client(service));
             host.connected = connected.into_iter().chain(talking).collect();
         }
         self.release_addresses();

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_fleet_catalog::address::address_of;
+use quorate_fleet_catalog::address::Addresses;
 use quorate_fleet_catalog::stored::Suspect;
 use quorate_model::NodeId;
 use quorate_protocols::gossip::Roles;
@@ -44,12 +44,12 @@ impl Heartbeats {
     }
 
     /// The trackers to send a heartbeat to, each with the suspicion that is due.
-    pub fn beat(&mut self) -> Vec<(NodeId, Option<Suspect>)> {
+    pub fn beat(&mut self, addresses: &Addresses) -> Vec<(NodeId, Option<Suspect>)> {
         self.deaf_beats = self.deaf_beats.saturating_add(1);
         let hears = self.deaf_beats < SILENT_BEATS / 2;
         let next = |(node, (epoch, left)): (&NodeId, &mut (u64, u32))| {
             *left = left.saturating_sub(1);
-            let suspect = Suspect { address: address_of(*node), epoch: *epoch, roles: Roles::TRACKER };
+            let suspect = Suspect { address: addresses.of(*node), epoch: *epoch, roles: Roles::TRACKER };
             let suspect = (hears && *left == 0).then_some(suspect);
             suspect.inspect(|_| *left = SILENT_BEATS);
             (*node, suspect)
@@ -69,9 +69,10 @@ mod tests {
         let tracker = FleetMachine { epoch: 1, roles: Roles::TRACKER, ..FleetMachine::default() };
         let mut heartbeats = Heartbeats::default();
         heartbeats.on_fleet(NodeId(1), &Fleet::new(1, [1, 2, 3].map(|node| (NodeId(node), tracker.clone())).into()));
-        assert!((0..100).flat_map(|_| heartbeats.beat()).all(|(_, suspect)| suspect.is_none()));
+        assert!((0..100).flat_map(|_| heartbeats.beat(&Addresses::default())).all(|(_, suspect)| suspect.is_none()));
         heartbeats.on_heard(NodeId(2));
-        let suspected = heartbeats.beat().into_iter().filter_map(|(node, suspect)| suspect.map(|_| node));
+        let suspected =
+            heartbeats.beat(&Addresses::default()).into_iter().filter_map(|(node, suspect)| suspect.map(|_| node));
         assert_eq!(Vec::from_iter(suspected), [NodeId(3)]);
     }
 }

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use quorate_events::Kind;
-use quorate_fleet_catalog::address::{self, address_of, node_of};
+use quorate_fleet_catalog::address::{ipv4_of, node_of};
 use quorate_fleet_catalog::status::explained;
 use quorate_fleet_catalog::stored::WEIGHT_MAX;
 use quorate_model::{Instant, NodeId, Service};
@@ -15,9 +15,11 @@ use quorate_protocols::jlb::{
 use quorate_runtime::clock;
 use tokio::sync::{Notify, watch};
 
+use super::host_probe::HostProbes;
 use super::kernel::Network;
 use super::roles::RunningRoles;
-use crate::health::{Knocks, Sample};
+use super::verdicts::Verdicts;
+use crate::health::Sample;
 use crate::netlink::sockets::{self, Listener};
 use crate::netlink::translated;
 use crate::{Settings, answers, fragments};
@@ -30,6 +32,10 @@ const KNOCK_TICKS: u64 = 2;
 const NOTICE_TICKS: u64 = 20;
 /// How many flows it ends in one tick after a deadline.
 const ENDED_MAX: usize = 1000;
+/// For how many ticks a mean load counts.
+const MEAN_TICKS: u64 = 5;
+/// Flows that last for so many ticks are a host's standing load.
+const STANDING_TICKS: usize = 10;
 
 /// What a host knows about itself.
 pub(super) struct Host {
@@ -39,20 +45,23 @@ pub(super) struct Host {
     pub watched: watch::Sender<BTreeSet<ServiceAddress>>,
     /// Asks for a sample at once.
     pub doubt: Arc<Notify>,
-    sample: Sample,
-    pub knocks: Knocks,
-    /// Whether each check passes, by its number.
-    pub checked: BTreeMap<usize, bool>,
+    pub verdicts: Verdicts,
+    pub probes: HostProbes,
     /// The services that have had a flow behind DNAT.
     translated: BTreeSet<ServiceAddress>,
     /// Those with a connection, as the last sweep has found.
     pub connected: BTreeSet<ServiceAddress>,
     pub is_stopping: bool,
     pub unfit: BTreeMap<ServiceAddress, Reason>,
+    /// As its operator has it.
     pub limit: u32,
+    /// What follows from the mean load of its fellows, and the tick in which it has heard that.
+    pub found_limit: Option<(u32, u64)>,
     weight: u32,
     start: Start,
     mean_load: u32,
+    /// Its load in each of the last ticks.
+    loads: [u32; STANDING_TICKS],
     /// The gravest reason that the last event has named.
     noticed: Option<Reason>,
     /// For how many ticks it has been another.
@@ -72,17 +81,18 @@ impl Host {
             services: settings.services.clone(),
             watched: watch::Sender::new(settings.services.iter().copied().collect()),
             doubt: Arc::default(),
-            sample: Sample::default(),
-            knocks: Knocks::default(),
-            checked: BTreeMap::new(),
+            verdicts: Verdicts::default(),
+            probes: HostProbes::default(),
             translated: BTreeSet::new(),
             connected: BTreeSet::new(),
             is_stopping: false,
             unfit: BTreeMap::new(),
             limit: settings.options.limit,
+            found_limit: None,
             weight: settings.host.weight,
             start: Start::Unfit,
             mean_load: 0,
+            loads: [0; STANDING_TICKS],
             noticed: None,
             unnoticed_ticks: 0,
         }
@@ -97,7 +107,7 @@ impl Host {
 
     /// Whether a service had a socket here, and has none. A server that was never seen may be behind DNAT and a firewall, and work.
     pub fn has_lost_server(&self, service: &ServiceAddress) -> bool {
-        self.unfit.get(service) == Some(&Reason::NotListening) && self.knocks.had_listener(service)
+        self.unfit.get(service) == Some(&Reason::NotListening) && self.verdicts.knocks.had_listener(service)
     }
 
     /// A host that has flows is warm.
@@ -116,35 +126,27 @@ impl Host {
         (self.weight * percent as u32 / 100).max(1)
     }
 
-    fn verdict(&self, service: ServiceAddress, settings: &Settings) -> Option<Reason> {
-        // The other ports of such a server open only when a client needs them.
-        let judged = if settings.host.affinity == Affinity::Client { self.services[0] } else { service };
-        let is_meant = |number: usize| settings.host.checks[number].service.is_none_or(|own| own == judged);
-        let passes = self.checked.iter().filter(|(number, _)| is_meant(**number)).map(|(_, passes)| *passes).min();
-        let is_named = settings.host.checks.iter().any(|check| check.service == Some(judged));
-        let is_vouched = passes == Some(true) && (is_named || self.services.len() == 1);
-        let server = match self.sample.listening.get(&judged) {
-            Some(verdict) => *verdict,
-            // The operator's check knows better than a knock, which a firewall may refuse.
-            None if is_vouched && !self.knocks.had_listener(&judged) => None,
-            None => (!self.knocks.is_open(&judged)).then_some(Reason::NotListening),
-        };
-        let check = (passes == Some(false)).then_some(Reason::Check);
-        let cpu = self.sample.is_out_of_cpu.then_some(Reason::Cpu);
-        server.max(check).max(cpu).max(self.is_stopping.then_some(Reason::Stopping))
+    fn verdict(&self, service: ServiceAddress) -> Option<Reason> {
+        let probe = self.probes.has_failed(&self.verdicts.judged_for(service)).then_some(Reason::Silent);
+        self.verdicts.of_server(&service).max(probe).max(self.is_stopping.then_some(Reason::Stopping))
     }
+}
+
+/// The name of a reason that a host has found by itself. Its peers hear of a failed probe as silence, which all releases know.
+pub(super) fn name_of(reason: Reason) -> &'static str {
+    if reason == Reason::Silent { "probe" } else { reason.name() }
 }
 
 /// The egresses as XDP has them. `is_detour` says which of them only user space reaches.
 pub(super) fn egresses(
-    me: Ipv4Addr,
+    me: NodeId,
     all: impl Iterator<Item = NodeId> + Clone,
     is_detour: impl Fn(NodeId) -> bool,
 ) -> Vec<Ipv4Addr> {
-    if all.clone().any(|egress| address_of(egress) == me) {
+    if all.clone().any(|egress| egress == me) {
         return Vec::new();
     }
-    all.map(|egress| if is_detour(egress) { Ipv4Addr::UNSPECIFIED } else { address_of(egress) }).collect()
+    all.map(|egress| if is_detour(egress) { Ipv4Addr::UNSPECIFIED } else { ipv4_of(egress) }).collect()
 }
 
 impl RunningRoles {
@@ -154,8 +156,8 @@ impl RunningRoles {
         let set = self.stored.settings.get(&self.settings.address).cloned().unwrap_or_default();
         host.weight = set.weight.unwrap_or(self.settings.host.weight).min(WEIGHT_MAX);
         host.limit = set.limit.unwrap_or(self.settings.options.limit);
-        let services: Vec<_> = set.services.iter().flatten().flat_map(|text| address::service(text)).collect();
-        host.services = if services.is_empty() { self.settings.services.clone() } else { services };
+        host.services = self.stored.served_by(self.settings.address, &self.settings.services);
+        host.verdicts.follow(&host.services, &self.settings.host, &self.stored);
         host.watched.send_modify(|watched| watched.extend(&host.services));
         host.doubt.notify_one();
         self.kernel.serve(host.services.iter().map(|service| service.ip));
@@ -168,21 +170,21 @@ impl RunningRoles {
         let Some((host, network)) = self.host.as_ref().zip(self.kernel.network.as_ref()) else { return };
         let kept: BTreeSet<_> = host.services.iter().chain(&host.connected).map(|service| service.ip).collect();
         network.setup.send_if_modified(|setup| {
-            let is_news = !setup.is_complete || setup.addresses != kept;
-            (setup.addresses, setup.is_complete) = (kept, true);
+            let is_news = !setup.is_complete || setup.served != kept;
+            (setup.served, setup.is_complete) = (kept, true);
             is_news
         });
     }
 
     pub(super) fn on_sampled(&mut self, sample: Sample) {
         let Some(host) = &mut self.host else { return };
-        sample.listening.keys().for_each(|service| host.knocks.on_listener(*service));
-        host.sample = sample;
+        sample.listening.keys().for_each(|service| host.verdicts.knocks.on_listener(*service));
+        host.verdicts.sample = sample;
         self.judge();
     }
 
     pub(super) fn on_knock_answered(&mut self, packet: &[u8]) {
-        if let Some(flow) = self.host.as_mut().and_then(|host| host.knocks.on_answer(packet)) {
+        if let Some(flow) = self.host.as_mut().and_then(|host| host.verdicts.knocks.on_answer(packet)) {
             if let Some(farewell) = answers::farewell(&flow).filter(|_| flow.service.transport == Transport::Tcp) {
                 self.note(self.kernel.send_to_socket(&farewell));
             }
@@ -204,7 +206,7 @@ impl RunningRoles {
     /// Decides for which services the host is fit, and tells all who need to know if that has changed.
     pub(super) fn judge(&mut self) {
         let Some(host) = &mut self.host else { return };
-        let verdict = |service: &ServiceAddress| Some((*service, host.verdict(*service, &self.settings)?));
+        let verdict = |service: &ServiceAddress| Some((*service, host.verdict(*service)?));
         let mut unfit: BTreeMap<_, _> = host.services.iter().filter_map(verdict).collect();
         // While the cluster is down, the fleet keeps the services of the process before.
         if let Some(listed) = self.fleet.machines().get(&node_of(self.settings.address)) {
@@ -224,9 +226,24 @@ impl RunningRoles {
         }
     }
 
+    /// A host takes a quarter more than its fellows have, and one flow. It knows its own load of the moment, which no tracker does.
+    /// A standing load raises the limit: shares even that out gently, where rejections would send every new flow to an empty host.
+    ///
+    /// Source: Mirrokni, Thorup and Zadimoghaddam, "Consistent Hashing with Bounded Loads", SODA 2018.
+    pub(super) fn on_mean_load(&mut self, mean: u32) {
+        let Some(host) = &mut self.host else { return };
+        let standing = host.loads.into_iter().min().unwrap_or(0);
+        let mean = mean.max(standing.saturating_mul(LOAD_STEPS));
+        let limit = mean.saturating_add(mean / 4).div_ceil(LOAD_STEPS).max(1) + 1;
+        if host.found_limit.replace((limit, self.ticks)).is_none_or(|(before, _)| before != limit) {
+            self.tell_health();
+        }
+    }
+
     fn tell_health(&mut self) {
         let Some(host) = &self.host else { return };
-        let (limit, unfit) = (host.limit, host.unfit.clone());
+        let limit = host.found_limit.map_or(host.limit, |(found, _)| found.min(host.limit));
+        let unfit = host.unfit.clone();
         self.kernel.tell_xdp(|maps| {
             maps.settings.limit = limit;
             maps.set_verdicts(&unfit)
@@ -253,16 +270,25 @@ impl RunningRoles {
 
     pub(super) fn on_tick_of_host(&mut self) {
         let (Some(host), Some(agent)) = (&mut self.host, &self.agent) else { return };
+        host.loads[self.ticks as usize % STANDING_TICKS] = agent.process.load();
         let load = u64::from(agent.process.load()) * u64::from(LOAD_STEPS);
         host.mean_load = ((u64::from(host.mean_load) * 3 + load) / 4).min(u32::MAX.into()) as u32;
-        let me = self.settings.address;
-        let usable = match self.fleet.egresses().contains(&node_of(me)) {
+        let has_lost_limit = host.found_limit.take_if(|(_, since)| self.ticks - *since > MEAN_TICKS).is_some();
+        let me = node_of(self.settings.address);
+        let usable = match self.fleet.egresses().contains(&me) {
             true => Vec::new(),
             false => egresses(me, agent.process.egresses(), |egress| self.links.process.relay(egress).is_some()),
         };
         let is_flowless = |service: &&ServiceAddress| self.fleet.affinity(service) == Affinity::Datagram;
         let flowless = host.services.iter().filter(is_flowless).map(|service| (*service, Vec::new())).collect();
-        self.kernel.tell_xdp(|maps| maps.set_egresses(usable).and(maps.set_spreads(flowless)));
+        self.kernel.tell_xdp(|maps| maps.set_egresses(usable));
+        // The table of an ingress has these services too.
+        if self.edge.is_none() {
+            self.kernel.tell_xdp(|maps| maps.set_spreads(flowless));
+        }
+        if has_lost_limit {
+            self.tell_health();
+        }
         if self.ticks.is_multiple_of(KNOCK_TICKS) {
             self.knock();
         }
@@ -279,8 +305,8 @@ impl RunningRoles {
 
     fn knock(&mut self) {
         let Some(host) = &mut self.host else { return };
-        let judged = if self.settings.host.affinity == Affinity::Client { &host.services[..1] } else { &host.services };
-        let mut silent = Vec::from_iter(judged.iter().copied().filter(|it| !host.sample.listening.contains_key(it)));
+        let verdicts = &mut host.verdicts;
+        let mut silent = Vec::from_iter(verdicts.judged().filter(|it| !verdicts.sample.listening.contains_key(it)));
         // A server would get the datagram. So none is sent where no DNAT can be, or to a socket that has come since the last sample.
         if silent.iter().any(|service| service.transport == Transport::Udp) {
             let listeners = translated::is_in_use().then(|| sockets::listeners(Transport::Udp).ok()).flatten();
@@ -290,7 +316,7 @@ impl RunningRoles {
                 |it: &ServiceAddress| listeners.as_ref().is_some_and(|all| !all.iter().any(|own| has(own, it)));
             silent.retain(|service| service.transport == Transport::Tcp || is_free(service));
         }
-        host.knocks.round(&silent).iter().for_each(|knock| self.note(self.kernel.send_to_socket(knock)));
+        verdicts.knocks.round(&silent).iter().for_each(|knock| self.note(self.kernel.send_to_socket(knock)));
     }
 
     fn notice_verdict(&mut self) {
@@ -304,7 +330,9 @@ impl RunningRoles {
         (host.noticed, host.unnoticed_ticks) = (reason, 0);
         let (kind, wish, because) = match gravest {
             None => (Kind::JlbFit, "new flows again".to_owned(), "its servers are fit"),
-            Some((service, reason)) => (Kind::JlbUnfit, format!("no new flows of {service}"), explained(reason.name())),
+            Some((service, reason)) => {
+                (Kind::JlbUnfit, format!("no new flows of {service}"), explained(name_of(*reason)))
+            }
         };
         self.observers.notice(me, kind, format!("the host {me} of JLB wants {wish}"), because);
     }
@@ -360,7 +388,7 @@ impl RunningRoles {
             return;
         }
         self.on_life(&packet.flow);
-        if self.host.as_ref().is_some_and(|host| !host.sample.listening.contains_key(&packet.flow.service))
+        if self.host.as_ref().is_some_and(|host| !host.verdicts.sample.listening.contains_key(&packet.flow.service))
             && let Some(pieces) = fragments::cut_for_forwarding(&packet.bytes, self.counts.packets as u32)
         {
             return pieces.iter().for_each(|piece| self.note(self.kernel.send_to_socket(piece)));

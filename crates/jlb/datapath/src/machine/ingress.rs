@@ -9,21 +9,27 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use quorate_events::Kind;
-use quorate_fleet_catalog::address::{self, address_of, node_of};
+use quorate_fleet_catalog::address::{self, ipv4_of, node_of};
 use quorate_fleet_catalog::report::Probe;
 use quorate_fleet_catalog::stored::StoredMachine;
 use quorate_model::{Instant, NodeId};
 use quorate_protocols::gossip::Roles;
 use quorate_protocols::jlb::{Affinity, Fleet, Flow, HostLoads, Packet, Reason, ServiceAddress, Stage, Transport};
 use quorate_runtime::clock;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
+use super::Command;
+use super::entry_probe::EntryProbes;
+use super::holder::Holder;
 use super::roles::RunningRoles;
 use crate::answers;
 use crate::fragments::Fragments;
+use crate::report::Refusal;
 
 /// For how many ticks an address has to be useless before its route is withdrawn, for each 100 machines. News is that much slower.
 const USELESS_TICKS: usize = 5;
@@ -53,6 +59,10 @@ pub(super) struct Edge {
     pub has_news: bool,
     pub probed: watch::Sender<BTreeSet<ServiceAddress>>,
     pub probes: BTreeMap<ServiceAddress, Probe>,
+    pub entries: EntryProbes,
+    pub holder: Holder,
+    /// The networks that may open flows, for each service that names any.
+    allowed: BTreeMap<ServiceAddress, Arc<[IpNet]>>,
     pub fragments: Fragments,
     /// Whether the trackers know every connection that exists.
     knows_all: bool,
@@ -63,7 +73,7 @@ pub(super) struct Edge {
 }
 
 impl Edge {
-    pub fn new() -> Self {
+    pub fn new(commands: mpsc::Sender<Command>) -> Self {
         Self {
             wanted: watch::Sender::default(),
             announced: Ok(BTreeSet::new()),
@@ -74,6 +84,9 @@ impl Edge {
             has_news: false,
             probed: watch::Sender::default(),
             probes: BTreeMap::new(),
+            entries: EntryProbes::default(),
+            holder: Holder::new(commands),
+            allowed: BTreeMap::new(),
             fragments: Fragments::default(),
             knows_all: false,
             lost: Default::default(),
@@ -143,12 +156,14 @@ impl RunningRoles {
         edge.refusals_left = REFUSALS_MAX;
         edge.useless.values_mut().for_each(|ticks| *ticks += 1);
         let shares = |service: &ServiceAddress| {
-            let hosts = host_loads.shares(fleet, service).into_iter().map(|(host, share)| (address_of(host), share));
+            let hosts = host_loads.shares(fleet, service).into_iter().map(|(host, share)| (ipv4_of(host), share));
             Some((*service, Vec::from_iter(hosts))).filter(|(_, hosts)| !hosts.is_empty())
         };
-        let flowless = fleet.services().keys().filter(|service| fleet.affinity(service) == Affinity::Datagram);
+        // XDP does not look at a datagram's source.
+        let is_open = |service: &&ServiceAddress| !edge.allowed.contains_key(service);
+        let flowless = fleet.services().keys().filter(|it| fleet.affinity(it) == Affinity::Datagram).filter(is_open);
         let spreads = flowless.filter_map(shares).collect();
-        let detours = self.links.process.detours().map(|(peer, _)| address_of(peer)).collect();
+        let detours = self.links.process.detours().map(|(peer, _)| ipv4_of(peer)).collect();
         self.kernel.tell_xdp(|maps| maps.set_detours(detours).and(maps.set_spreads(spreads)));
         self.decide_routes();
     }
@@ -158,7 +173,16 @@ impl RunningRoles {
         // The other ports of a service with affinity open only for a client that needs them. An agent of an earlier release would pass a
         // probe's datagram on.
         let stored_first = |machine: &StoredMachine| address::service(machine.process.services.first()?).ok();
-        let firsts: BTreeSet<_> = self.stored.machines.values().filter_map(stored_first).collect();
+        let mut firsts: BTreeSet<_> = self.stored.machines.values().filter_map(stored_first).collect();
+        edge.allowed.clear();
+        for object in self.stored.services.values() {
+            object.services().for_each(|service| _ = firsts.remove(&service));
+            firsts.extend(object.services().next());
+            let networks: Arc<[IpNet]> = object.allowed().into();
+            if !networks.is_empty() {
+                edge.allowed.extend(object.services().map(|service| (service, Arc::clone(&networks))));
+            }
+        }
         let is_probed = |service: &ServiceAddress| {
             let is_open = self.fleet.affinity(service) != Affinity::Client || firsts.contains(service);
             is_open && (service.transport == Transport::Tcp || self.fleet.all_greet())
@@ -168,7 +192,34 @@ impl RunningRoles {
         edge.probed.send_replace(probed);
     }
 
+    /// Whether the client may open this flow. The machines of the fleet always may, since they probe.
+    pub(super) fn is_allowed(&self, flow: &Flow) -> bool {
+        let Some(networks) = self.edge.as_ref().and_then(|edge| edge.allowed.get(&flow.service)) else { return true };
+        let is_own = self.kernel.network.as_ref().is_some_and(|network| network.is_own(flow.client));
+        networks.iter().any(|network| network.contains(&flow.client))
+            || is_own
+            || self.stored.machines.contains_key(&flow.client)
+    }
+
+    /// A packet that belongs to no flow. The holder of an address answers a ping, as any machine of its network does.
+    pub(super) fn on_other_protocol(&mut self, bytes: &[u8]) {
+        let to = etherparse::IpSlice::from_slice(bytes).map(|ip| ip.destination_addr());
+        let is_held = to.is_ok_and(|to| self.takeover.as_ref().is_some_and(|takeover| takeover.process.holds(to)));
+        let edge = self.edge.as_mut().filter(|edge| is_held && edge.refusals_left > 0);
+        let Some((edge, (client, answer))) = edge.zip(answers::to_ping(bytes)) else {
+            return self.refuse(Refusal::OtherProtocol);
+        };
+        edge.refusals_left -= 1;
+        self.note(self.kernel.send_to_client(client, &answer));
+    }
+
     pub(super) fn decide_routes(&mut self) {
+        self.choose_addresses();
+        self.bid();
+    }
+
+    fn choose_addresses(&mut self) {
+        let closed = self.closed_entries();
         let (Some(edge), Some(ingress), Some(network)) = (&mut self.edge, &self.ingress, &self.kernel.network) else {
             return;
         };
@@ -178,8 +229,12 @@ impl RunningRoles {
         edge.silent = silent.map(|host| (host, edge.silent.get(&host).copied().unwrap_or(self.ticks))).collect();
         let is_recent = |since: &u64| self.ticks - since < SILENT_TICKS;
         let keeps = |host, address| before.contains(&address) && edge.silent.get(&host).is_some_and(is_recent);
-        let mut able = &(&served(fleet, host_loads, keeps) & &network.applied.addresses) - &network.applied.refused;
+        let mut able = &served(fleet, host_loads, keeps) & &network.ready();
         let mut why = "it reaches no host whose server listens there";
+        if !closed.is_empty() {
+            able.retain(|address| closed.iter().all(|own| own.is_ipv4() != address.is_ipv4()));
+            why = "the probe of its entry fails";
+        }
         if !fleet.trackers().iter().any(|tracker| is_reached(fleet, host_loads, *tracker)) {
             let heard = Vec::from_iter(fleet.with_role(Roles::HOST_AGENT).filter_map(|host| host_loads.news(host)));
             let is_alone = heard.is_empty() || heard.iter().any(|news| news.reaches_tracker);
@@ -224,7 +279,7 @@ impl RunningRoles {
         };
         if let Some(refusal) = (is_refused && edge.refusals_left > 0).then(|| answers::refusal(packet)).flatten() {
             (edge.refusals_left, edge.refusals) = (edge.refusals_left - 1, edge.refusals + 1);
-            self.note(self.kernel.send_to_client(&refusal));
+            self.note(self.kernel.send_to_client(refusal.flow.client, &refusal.bytes));
         }
     }
 }

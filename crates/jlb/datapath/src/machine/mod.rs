@@ -1,28 +1,35 @@
 //! The thread that moves a machine's packets. It waits for the UDP socket, the TUN device, alarms and commands, and takes a bounded
-//! number of each in turn. `roles` has what it does with them.
+//! number of each in turn. `traffic` and `roles` have what it does with them.
 
 mod commands;
 mod driver;
+mod entry_probe;
 mod expiry;
 mod heartbeats;
+mod holder;
 mod host;
+mod host_probe;
 mod ingress;
 mod kernel;
+mod listed;
 mod roles;
 mod status;
+mod traffic;
+mod verdicts;
 
 use std::collections::BTreeSet;
 use std::future::pending;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use quorate_events::{Backlog, Kind, Notice};
+use quorate_fleet_catalog::change::Change;
 use quorate_fleet_catalog::report::Report;
 use quorate_fleet_catalog::stored::{StoredFleet, Suspect};
-use quorate_protocols::jlb::{Memory, ServiceAddress, Transport};
+use quorate_protocols::jlb::{Flow, Memory, ServiceAddress, Transport};
 use quorate_runtime::clock;
 use tokio::net::unix::pipe::Receiver;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -30,11 +37,13 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep_until};
 
 pub(crate) use self::commands::Command;
 pub(crate) use self::heartbeats::{BEAT, SILENT_BEATS};
+pub use self::listed::Plan;
 use self::roles::RunningRoles;
+use crate::answers::knocker;
 use crate::health;
 use crate::netlink::{sockets, translated};
 use crate::network;
-use crate::report::{self, Question, Refusal};
+use crate::report::{self, Refusal};
 use crate::{PORT, Path, Settings, gue, probe};
 
 /// How many packets are read in one turn, and how many commands may wait.
@@ -47,18 +56,28 @@ const BEHIND_AFTER: Duration = Duration::from_millis(8);
 /// How often a machine does what no packet causes.
 const TICK: Duration = Duration::from_millis(100);
 
+/// With which fleet a machine starts.
+pub enum Origin {
+    /// The last one of the cluster, and what the disk has of the process before.
+    Stored(Arc<StoredFleet>, Memory),
+    /// None, since it agrees on one with the machines of its file.
+    Listed(Box<Plan>),
+}
+
 /// Where a machine says what its daemon has to act on.
 pub struct Observers {
     /// Trackers that have fallen silent.
     pub silent: mpsc::Sender<Suspect>,
     /// What the disk should have. [`Handle::remembered`] is the answer.
     pub to_remember: watch::Sender<Option<(Arc<StoredFleet>, Memory)>>,
+    /// Changes of this machine, while it has no cluster. The answer is `null`, or the reason for a refusal, in JSON.
+    pub orders: mpsc::Sender<(Change, oneshot::Sender<Vec<u8>>)>,
     /// Events for the cluster.
     pub backlog: Backlog,
 }
 
 impl Observers {
-    fn notice(&self, me: Ipv4Addr, kind: Kind, message: String, because: &str) {
+    fn notice(&self, me: IpAddr, kind: Kind, message: String, because: &str) {
         tracing::info!("{message}: {because}");
         self.backlog.add(&me.to_string(), Notice::new(kind, message).because(because));
     }
@@ -83,6 +102,21 @@ impl Handle {
         is_done.await.context("the thread for packets has ended")
     }
 
+    /// Tells a machine without a cluster what it is to be from now on.
+    pub async fn set_plan(&self, plan: Plan) {
+        self.commands.send(Command::Plan(Box::new(plan))).await.ok();
+    }
+
+    /// The fleet that it has, and whether it is the machine that should move this fleet into a cluster.
+    ///
+    /// # Errors
+    /// When its thread has ended.
+    pub async fn standing(&self) -> anyhow::Result<(Arc<StoredFleet>, bool)> {
+        let (reply, answer) = oneshot::channel();
+        self.commands.send(Command::Standing(reply)).await.ok();
+        answer.await.context("the thread for packets has ended")
+    }
+
     /// Tells the machine that no later process will know less than this.
     pub async fn remembered(&self, memory: Memory) {
         self.commands.send(Command::Remembered(memory)).await.ok();
@@ -103,7 +137,7 @@ impl Handle {
     /// `None` if its thread has ended.
     pub async fn report(&self) -> Option<Report> {
         let (reply, report) = oneshot::channel();
-        self.commands.send(Command::Report(Question::default(), reply)).await.ok()?;
+        self.commands.send(Command::Report(reply)).await.ok()?;
         report.await.ok()
     }
 
@@ -113,23 +147,17 @@ impl Handle {
     }
 }
 
-/// Sets up the kernel, and starts the thread. `known` is the last fleet, and what the disk has of the process before. The machine takes no
-/// new flows until a fleet has it in `epoch`.
+/// Sets up the kernel, and starts the thread. The machine takes no new flows until a fleet has it in `epoch`.
 ///
 /// # Errors
 /// When a port is taken, or the kernel refuses.
-pub fn start(
-    settings: &Settings,
-    epoch: u64,
-    known: (Arc<StoredFleet>, Memory),
-    observers: Observers,
-) -> anyhow::Result<Handle> {
+pub fn start(settings: &Settings, epoch: u64, origin: Origin, observers: Observers) -> anyhow::Result<Handle> {
     let socket = bind(settings.address)?;
     let own = SocketAddr::from((settings.address, PORT));
     let listener = TcpListener::bind(own).with_context(|| format!("cannot use the TCP port {own}"))?;
     listener.set_nonblocking(true)?;
-    let machine = RunningRoles::new(settings, epoch, known, socket, observers)?;
     let (commands, received) = mpsc::channel(BATCH_MAX);
+    let machine = RunningRoles::new(settings, epoch, origin, socket, (observers, commands.clone()))?;
     let handle = Handle { path: machine.kernel.path(), commands: commands.clone() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     std::thread::Builder::new().name("packets".to_owned()).spawn(move || {
@@ -158,9 +186,7 @@ fn spawn_helpers(machine: &RunningRoles, commands: &mpsc::Sender<Command>) {
             Arc::clone(&host.doubt),
             commands.clone(),
         ));
-        for (number, check) in options.checks.iter().enumerate() {
-            tokio::spawn(check.clone().run(number, commands.clone()));
-        }
+        tokio::spawn(health::run_checks(host.verdicts.checks.subscribe(), host.watched.subscribe(), commands.clone()));
     }
     if let Some(edge) = &machine.edge {
         tokio::spawn(network::announce(edge.wanted.subscribe(), commands.clone()));
@@ -170,7 +196,7 @@ fn spawn_helpers(machine: &RunningRoles, commands: &mpsc::Sender<Command>) {
     }
 }
 
-pub(crate) fn bind(address: Ipv4Addr) -> anyhow::Result<UdpSocket> {
+pub(crate) fn bind(address: IpAddr) -> anyhow::Result<UdpSocket> {
     UdpSocket::bind((address, PORT)).map_err(|error| match error.kind() {
         std::io::ErrorKind::AddrInUse => {
             anyhow!("another process has the UDP port {address}:{PORT}: stop it first. A machine runs all its roles in one process, with --also")
@@ -206,11 +232,11 @@ async fn run(
                         machine.refuse(Refusal::Behind);
                         true
                     }
-                    Ok((length, SocketAddr::V4(from))) => {
-                        machine.on_datagram(*from.ip(), &buffer[..length]);
+                    Ok((length, from)) => {
+                        machine.on_datagram(from.ip(), &buffer[..length]);
                         true
                     }
-                    _ => false,
+                    Err(_) => false,
                 });
                 busy_since = is_busy.then(|| busy_since.unwrap_or_else(Instant::now));
             }
@@ -245,6 +271,10 @@ async fn run(
     }
 }
 
+fn ticks_of(time: Duration) -> u64 {
+    (time.as_millis() / TICK.as_millis()).try_into().unwrap_or(u64::MAX).min(u32::MAX.into())
+}
+
 fn every(period: Duration) -> Interval {
     let mut ticks = interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -270,11 +300,14 @@ async fn sweep(services: watch::Receiver<BTreeSet<ServiceAddress>>, commands: mp
         else {
             continue;
         };
+        flows.retain(|flow| flow.client != knocker(flow.client));
         match behind_dnat {
             Ok(translated) if translated.is_empty() => {}
             Ok(translated) => {
                 commands.send(Command::Translated(translated.iter().map(|flow| flow.service).collect())).await.ok()?;
-                flows.extend(translated.into_iter().filter(|flow| flow.service.transport == Transport::Tcp));
+                let is_client =
+                    |flow: &Flow| flow.service.transport == Transport::Tcp && flow.client != knocker(flow.client);
+                flows.extend(translated.into_iter().filter(is_client));
             }
             Err(error) => tracing::warn!("cannot ask conntrack, so idle connections into containers are lost: {error}"),
         }

@@ -1,37 +1,42 @@
-//! Gives packets, datagrams and fleets to the processes of a machine, and carries out what they decide.
+//! Runs the processes of a machine, gives them their fleets, and carries out what they decide.
 
-use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, UdpSocket};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::UdpSocket;
 use std::sync::Arc;
 
 use anyhow::Context;
 use bytes::Bytes;
-use quorate_fleet_catalog::address::{address_of, node_of};
+use quorate_fleet_catalog::address::{Addresses, node_of};
 use quorate_fleet_catalog::report::Traffic;
 use quorate_fleet_catalog::stored::StoredFleet;
-use quorate_model::{Instant, NodeId, Pid, Process, Service, Wire};
+use quorate_model::{Instant, NodeId, Pid, Process, Service};
 use quorate_protocols::gossip::Roles;
 use quorate_protocols::jlb::{
     DEPUTY, Deputy, Dropped, Egress, Fleet, Flow, HostAgent, Ingress, LINKS, Links, LocalMessage, Memory, Message,
-    News, Packet, PeerMessage, Reason, Record, Rendezvous, ServiceAddress, Stage, Tracker, Transport, pid,
+    News, Packet, PeerMessage, ROSTER, Reason, Record, Rendezvous, ServiceAddress, TAKEOVER, Takeover, Tracker,
+    Transport, pid,
 };
 use quorate_runtime::clock;
+use tokio::sync::mpsc;
 
-use super::Observers;
 use super::driver::{Driver, Effect, Input};
 use super::expiry::Expiry;
 use super::heartbeats::Heartbeats;
 use super::host::Host;
+use super::host_probe::HostProbes;
 use super::ingress::Edge;
 use super::kernel::Kernel;
+use super::listed::Listed;
+use super::{Command, Observers, Origin};
+use crate::Settings;
 use crate::gue::Codecs;
-use crate::health::Knocks;
 use crate::netlink::{sockets, translated};
-use crate::packet::{self, Direction, Headers};
+use crate::network::Neighbours;
 use crate::report::Refusal;
-use crate::{PORT, Settings};
 
-const SERVICES: [Service; 6] = [Service::Ingress, Service::Tracker, Service::HostAgent, Service::Egress, LINKS, DEPUTY];
+/// The roster comes last, since it hands the others a fleet when it starts.
+const SERVICES: [Service; 8] =
+    [Service::Ingress, Service::Tracker, Service::HostAgent, Service::Egress, LINKS, DEPUTY, TAKEOVER, ROSTER];
 /// After how many ticks XDP looks up its next hops again.
 const NEXT_HOP_TICKS: u64 = 5;
 
@@ -48,17 +53,21 @@ pub(super) struct RunningRoles {
     egress: Option<Driver<Egress>>,
     pub links: Driver<Links>,
     deputy: Driver<Deputy>,
+    pub takeover: Option<Driver<Takeover>>,
+    /// `None` with a cluster.
+    pub listed: Option<Listed>,
+    pub addresses: Addresses,
     pub host: Option<Host>,
     pub edge: Option<Edge>,
     pub expiry: Expiry,
     pub counts: Counts,
     pub observers: Observers,
     pub ticks: u64,
-    codecs: Codecs,
-    quic_servers: BTreeMap<([u8; 4], ServiceAddress), NodeId>,
-    heartbeats: Heartbeats,
+    pub codecs: Codecs,
+    pub quic_servers: BTreeMap<([u8; 4], ServiceAddress), NodeId>,
+    pub heartbeats: Heartbeats,
     effects: Vec<Effect>,
-    datagram: Vec<u8>,
+    pub datagram: Vec<u8>,
 }
 
 /// What the user-space path has done.
@@ -76,16 +85,23 @@ impl RunningRoles {
     pub fn new(
         settings: &Settings,
         epoch: u64,
-        (stored, memory): (Arc<StoredFleet>, Memory),
+        origin: Origin,
         socket: UdpSocket,
-        observers: Observers,
+        (observers, commands): (Observers, mpsc::Sender<Command>),
     ) -> anyhow::Result<Self> {
+        let (stored, memory, listed) = match origin {
+            Origin::Stored(stored, memory) => (stored, memory, None),
+            Origin::Listed(plan) => {
+                let stored = Arc::new(plan.fleet.clone());
+                (stored, Memory::default(), Some(Listed::new(settings.address, *plan, settings.options)))
+            }
+        };
         let (me, options, codecs) =
             (node_of(settings.address), settings.options, Codecs::new(settings.address, &stored));
         let role = |role, service| settings.roles.has(role).then_some(pid(service, me));
         let mut machine = Self {
             settings: settings.clone(),
-            kernel: Kernel::open(settings, socket, &codecs, &stored.fleet())?,
+            kernel: Kernel::open(settings, socket, &codecs, &stored)?,
             stored: Arc::clone(&stored),
             fleet: Arc::default(),
             ingress: role(Roles::INGRESS, Service::Ingress)
@@ -97,8 +113,11 @@ impl RunningRoles {
             egress: role(Roles::EGRESS, Service::Egress).map(|pid| Driver::new(pid, Egress::default())),
             links: Driver::new(pid(LINKS, me), Links::new(options)),
             deputy: Driver::new(pid(DEPUTY, me), Deputy::new(epoch, memory.clone(), options)),
+            takeover: role(Roles::INGRESS, TAKEOVER).map(|pid| Driver::new(pid, Takeover::new(options))),
+            listed,
+            addresses: Addresses::default(),
             host: settings.roles.has(Roles::HOST_AGENT).then(|| Host::new(settings)),
-            edge: settings.roles.has(Roles::INGRESS).then(Edge::new),
+            edge: settings.roles.has(Roles::INGRESS).then(|| Edge::new(commands)),
             expiry: Expiry::new(settings.udp_idle),
             counts: Counts::default(),
             observers,
@@ -109,19 +128,32 @@ impl RunningRoles {
             effects: Vec::new(),
             datagram: Vec::new(),
         };
+        stored.machines.keys().for_each(|address| machine.addresses.add(*address));
         machine.follow_settings();
         machine.adopt()?;
         SERVICES.into_iter().for_each(|service| machine.step(service, Input::Start));
-        machine.tell(Service::HostAgent, LocalMessage::Remembered(memory));
-        machine.on_stored(stored);
+        if machine.listed.is_none() {
+            machine.tell(Service::HostAgent, LocalMessage::Remembered(memory));
+            machine.on_stored(stored);
+        }
         Ok(machine)
+    }
+
+    pub fn node(&self) -> NodeId {
+        node_of(self.settings.address)
     }
 
     /// Takes over the flows that the kernel still has.
     fn adopt(&mut self) -> anyhow::Result<()> {
-        let mut flows = self.kernel.maps().map(|maps| maps.adopt()).transpose()?.unwrap_or_default();
-        if let Some(ingress) = &mut self.ingress {
-            flows.iter().for_each(|(flow, host)| ingress.process.replay(Record::Added(*flow, node_of(*host))));
+        let me = self.node();
+        let known = self.kernel.maps().map(|maps| maps.adopt()).transpose()?.unwrap_or_default();
+        let mut flows = Vec::new();
+        for (flow, host) in known.into_iter().map(|(flow, host)| (flow, node_of(host.into()))) {
+            match &mut self.ingress {
+                _ if HostProbes::is_own(&flow) => self.kernel.forget(&flow),
+                Some(ingress) if host != me => ingress.process.replay(Record::Added(flow, host)),
+                _ => flows.push(flow),
+            }
         }
         if let Some((host, own)) = self.agent.as_mut().zip(self.host.as_mut()) {
             let services = own.watched.borrow().clone();
@@ -130,20 +162,20 @@ impl RunningRoles {
             // Conntrack keeps a UDP flow that has ended here, and may have started over at another host.
             let behind_dnat = translated::flows(&services).unwrap_or_default();
             connections.extend(behind_dnat.into_iter().filter(|flow| flow.service.transport == Transport::Tcp));
-            let (me, has_table) = (self.settings.address, self.kernel.maps().is_some_and(|maps| maps.is_inherited));
-            flows.iter().for_each(|(flow, _)| host.process.replay(Record::Added(*flow, node_of(me))));
+            let has_table = self.kernel.maps().is_some_and(|maps| maps.is_inherited);
+            flows.iter().for_each(|flow| host.process.replay(Record::Added(*flow, me)));
             for flow in connections.into_iter().filter(|flow| !host.process.is_open(flow)).collect::<Vec<_>>() {
                 host.process.add_claim(flow);
                 // Without a table, nearly all connections were open. They go on until a tracker names another host.
                 if !has_table {
-                    host.process.replay(Record::Added(flow, node_of(me)));
+                    host.process.replay(Record::Added(flow, me));
                 }
-                flows.push((flow, me));
+                flows.push(flow);
             }
             if !flows.is_empty() {
                 own.skip_slow_start();
             }
-            for (flow, _) in flows {
+            for flow in flows {
                 self.expiry.add(flow, clock::wall_ms());
                 self.put_into_xdp(&flow);
             }
@@ -151,8 +183,18 @@ impl RunningRoles {
         Ok(())
     }
 
+    /// A fleet from the cluster ends the work of the roster.
     pub(super) fn on_stored(&mut self, stored: Arc<StoredFleet>) {
-        let (me, fleet) = (self.settings.address, Arc::new(stored.fleet()));
+        self.listed = None;
+        let fleet = Arc::new(stored.fleet());
+        self.heartbeats.on_fleet(self.node(), &fleet);
+        self.follow(stored, Arc::clone(&fleet), |machine| machine.tell(DEPUTY, LocalMessage::Stored(fleet)));
+    }
+
+    /// Sets the machine up for the next fleet. `hand_over` gives it to the processes.
+    pub(super) fn follow(&mut self, stored: Arc<StoredFleet>, fleet: Arc<Fleet>, hand_over: impl FnOnce(&mut Self)) {
+        let me = self.settings.address;
+        stored.machines.keys().for_each(|address| self.addresses.add(*address));
         if !self.stored.secrets().eq(stored.secrets()) {
             self.codecs = Codecs::new(me, &stored);
             self.kernel.tell_xdp(|maps| maps.set_tokens(self.codecs.tokens()));
@@ -161,110 +203,21 @@ impl RunningRoles {
         // The links greet new peers at once, and must not tell them that a host is fit before it is.
         self.follow_settings();
         self.tell_news();
-        self.tell(DEPUTY, LocalMessage::Stored(Arc::clone(&fleet)));
-        self.heartbeats.on_fleet(node_of(me), &fleet);
+        hand_over(self);
         self.quic_servers.clear();
-        for ((node, machine), stored) in fleet.machines().iter().zip(stored.machines.values()) {
-            for (id, service) in
-                stored.process.quic_server_id.iter().flat_map(|id| machine.services.iter().map(move |it| (id, it)))
-            {
-                self.quic_servers.insert((id.to_be_bytes(), *service), *node);
-            }
+        for (address, machine) in &stored.machines {
+            let (node, Some(id)) = (node_of(*address), machine.process.quic_server_id) else { continue };
+            let services = fleet.machines().get(&node).into_iter().flat_map(|machine| &machine.services);
+            self.quic_servers.extend(services.map(|service| ((id.to_be_bytes(), *service), node)));
         }
         self.counts.hosts.retain(|host, _| fleet.is_host(*host));
         self.counts.services.retain(|service, _| fleet.services().contains_key(service));
         self.kernel.tell_xdp(|maps| maps.set_fleet(&fleet));
-        if self.host.is_none() {
-            self.kernel.serve(fleet.services().keys().map(|service| service.ip));
+        if self.host.is_none() || self.edge.is_some() {
+            self.kernel.pass(fleet.services().keys().map(|service| service.ip));
         }
         self.follow_services();
         self.tell_news();
-    }
-
-    /// A packet from the TUN device: a client's at an ingress, and a service's at a host.
-    pub fn on_packet(&mut self, bytes: &[u8]) {
-        let direction = if self.ingress.is_some() { Direction::Request } else { Direction::Reply };
-        let read = packet::read(bytes, direction);
-        if direction == Direction::Reply && Knocks::is_answer(bytes) {
-            return self.on_knock_answered(bytes);
-        }
-        match (read, &mut self.edge) {
-            (Ok(headers), _) if headers.length > self.kernel.mtu() => self.refuse(Refusal::TooBig),
-            (Ok(headers), _) => self.on_read(&headers, bytes, direction),
-            // The kernel cuts the whole datagram up again, when it is on its way to the host.
-            (Err(Refusal::Fragment), Some(edge)) => match edge.fragments.add(bytes) {
-                Ok(None) => {}
-                Ok(Some(whole)) => match packet::read(&whole, direction) {
-                    Ok(headers) => self.on_read(&headers, &whole, direction),
-                    Err(refusal) => self.refuse(refusal),
-                },
-                Err(refusal) => self.refuse(refusal),
-            },
-            (Err(refusal), _) => self.refuse(refusal),
-        }
-    }
-
-    fn on_read(&mut self, headers: &Headers, bytes: &[u8], direction: Direction) {
-        let (stage, bytes) = (self.stage_of(headers), Bytes::copy_from_slice(&bytes[..headers.length]));
-        let packet = Packet { flow: headers.flow, stage, returns: 0, bytes };
-        match direction {
-            Direction::Request => self.tell(Service::Ingress, LocalMessage::Request(packet)),
-            Direction::Reply => self.tell(Service::HostAgent, LocalMessage::Reply(packet)),
-        }
-    }
-
-    fn stage_of(&self, headers: &Headers) -> Stage {
-        let server = headers.quic_server_id.and_then(|id| self.quic_servers.get(&(id, headers.flow.service)));
-        server.map_or(headers.stage, |host| Stage::Migrates(*host))
-    }
-
-    pub fn on_datagram(&mut self, from: Ipv4Addr, datagram: &[u8]) {
-        if !self.fleet.machines().contains_key(&node_of(from)) {
-            return self.refuse(Refusal::UnknownSender);
-        }
-        match self.codecs.decode(from, datagram) {
-            Ok(Some(PeerMessage::Relay { from: sender, to, message })) => {
-                self.on_relay(node_of(from), sender, to, message)
-            }
-            Ok(message) => self.on_message(node_of(from), message),
-            Err(refusal) => self.refuse(refusal),
-        }
-    }
-
-    /// A message passes one relay at most, and only between machines of the fleet.
-    fn on_relay(&mut self, last_hop: NodeId, from: NodeId, to: NodeId, message: Bytes) {
-        if ![from, to].iter().all(|node| self.fleet.machines().contains_key(node)) {
-            return self.refuse(Refusal::UnknownSender);
-        }
-        if to != node_of(self.settings.address) {
-            if last_hop == from {
-                self.send_directly(to, Some(&PeerMessage::Relay { from, to, message }));
-            }
-            return;
-        }
-        match (!message.is_empty()).then(|| PeerMessage::from_bytes(message)).transpose() {
-            Ok(message) => self.on_message(from, message),
-            Err(_) => self.refuse(Refusal::Malformed),
-        }
-    }
-
-    /// Without a message, it is a heartbeat.
-    fn on_message(&mut self, from: NodeId, message: Option<PeerMessage>) {
-        if from != node_of(self.settings.address) {
-            self.heartbeats.on_heard(from);
-        }
-        let Some(mut message) = message else { return };
-        if let PeerMessage::Returned(packet) = &mut message {
-            // The host has not looked for a QUIC server's id.
-            packet.stage =
-                packet::read(&packet.bytes, Direction::Request).map_or(packet.stage, |headers| self.stage_of(&headers));
-        }
-        self.before_agent(&message);
-        // Only an audit's answer goes by the sender's role, and both roles that audit take it.
-        let from = pid(Service::Tracker, from);
-        let Some((last, others)) = message.receivers().split_last() else { return };
-        others.iter().for_each(|service| self.step(*service, Input::Message(from, Message::Peer(message.clone()))));
-        self.step(*last, Input::Message(from, Message::Peer(message)));
     }
 
     pub fn on_time(&mut self) {
@@ -272,7 +225,7 @@ impl RunningRoles {
     }
 
     pub fn on_beat(&mut self) {
-        for (to, suspect) in self.heartbeats.beat() {
+        for (to, suspect) in self.heartbeats.beat(&self.addresses) {
             match self.links.process.relay(to) {
                 None => self.send_directly(to, None),
                 Some(relay) => {
@@ -292,8 +245,25 @@ impl RunningRoles {
             maps.forget_next_hops();
         }
         self.on_tick_of_host();
+        self.on_tick_of_host_probes();
+        self.on_tick_of_entry_probes();
         self.on_tick_of_ingress();
+        self.tell_mean_loads();
         self.tell_news();
+    }
+
+    /// The first tracker tells each host how loaded its fellows are, from which the host finds its limit.
+    fn tell_mean_loads(&mut self) {
+        let Some(tracker) = self.tracker.as_ref().filter(|_| self.fleet.trackers().first() == Some(&self.node()))
+        else {
+            return;
+        };
+        let firsts = BTreeSet::from_iter(self.fleet.machines().values().filter_map(|machine| machine.services.first()));
+        let means =
+            firsts.into_iter().flat_map(|service| tracker.process.host_loads().mean_loads(&self.fleet, service));
+        for (host, mean) in BTreeMap::from_iter(means) {
+            self.send_directly(host, Some(&PeerMessage::MeanLoad(mean)));
+        }
     }
 
     pub(super) fn tell_news(&mut self) {
@@ -316,14 +286,18 @@ impl RunningRoles {
         let ingress = self.ingress.as_mut().and_then(Driver::next_deadline);
         let tracker = self.tracker.as_mut().and_then(Driver::next_deadline);
         let agent = self.agent.as_mut().and_then(Driver::next_deadline);
-        [ingress, tracker, agent, self.links.next_deadline(), self.deputy.next_deadline()].into_iter().flatten().min()
+        let takeover = self.takeover.as_mut().and_then(Driver::next_deadline);
+        [ingress, tracker, agent, takeover, self.links.next_deadline(), self.deputy.next_deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     pub(super) fn tell(&mut self, service: Service, message: LocalMessage) {
         self.step(service, Input::Message(Pid::outside(0, 0), message.into()));
     }
 
-    fn step(&mut self, service: Service, input: Input) {
+    pub(super) fn step(&mut self, service: Service, input: Input) {
         let (now, mut effects) = (clock::now(), std::mem::take(&mut self.effects));
         assert!(effects.is_empty(), "each effect is carried out once, in the step that led to it");
         match service {
@@ -332,28 +306,35 @@ impl RunningRoles {
             Service::HostAgent => self.agent.as_mut().map(|it| it.step(input, now, &mut effects)),
             LINKS => Some(&mut self.links).map(|it| it.step(input, now, &mut effects)),
             DEPUTY => Some(&mut self.deputy).map(|it| it.step(input, now, &mut effects)),
+            TAKEOVER => self.takeover.as_mut().map(|it| it.step(input, now, &mut effects)),
+            ROSTER => self.listed.as_mut().map(|it| it.roster.step(input, now, &mut effects)),
             _ => self.egress.as_mut().map(|it| it.step(input, now, &mut effects)),
         };
         for effect in effects.drain(..) {
-            self.carry_out(effect);
+            self.carry_out(service, effect);
         }
         self.effects = effects;
     }
 
-    fn carry_out(&mut self, effect: Effect) {
+    /// The ingress and the host of one machine share the table of XDP. Only the host writes the flows that are here.
+    fn on_record(&mut self, writer: Service, record: Record) {
+        let is_here = |flow: &Flow| self.agent.as_ref().is_some_and(|agent| agent.process.is_open(flow));
+        match (writer, record) {
+            (Service::Ingress, Record::Added(flow, host)) if host == self.node() || is_here(&flow) => {}
+            (Service::Ingress, Record::Removed(flow)) if is_here(&flow) => {}
+            (Service::Ingress, Record::Added(flow, host)) => self.kernel.speed_up(&flow, host),
+            (_, Record::Added(flow, host)) => {
+                self.kernel.speed_up(&flow, host);
+                self.host.iter_mut().for_each(|own| own.on_opened(&flow));
+                self.expiry.add(flow, clock::wall_ms());
+            }
+            (_, Record::Removed(flow)) => self.kernel.forget(&flow),
+        }
+    }
+
+    fn carry_out(&mut self, actor: Service, effect: Effect) {
         match effect {
-            Effect::Record(Record::Added(flow, host)) => {
-                self.kernel.speed_up(&flow, address_of(host));
-                if let Some(own) = &mut self.host {
-                    own.on_opened(&flow);
-                    self.expiry.add(flow, clock::wall_ms());
-                }
-            }
-            Effect::Record(Record::Removed(flow)) => {
-                if let Some(maps) = self.kernel.maps() {
-                    maps.remove(&flow);
-                }
-            }
+            Effect::Record(record) => self.on_record(actor, record),
             Effect::Send(to, Message::Peer(message)) => {
                 match &message {
                     PeerMessage::Forward(packet) | PeerMessage::Deliver(packet, _) => {
@@ -371,12 +352,16 @@ impl RunningRoles {
                 self.send_directly(to, Some(&message));
             }
             Effect::Send(_, Message::Local(LocalMessage::Request(packet))) => {
-                self.count_request(&packet);
+                // An ingress counts for each service what clients send to it.
+                match self.edge {
+                    Some(_) => self.counts.packets += 1,
+                    None => self.count_request(&packet),
+                }
                 self.deliver(&packet);
             }
             Effect::Send(_, Message::Local(LocalMessage::Reply(packet))) => {
                 self.counts.packets += 1;
-                self.note(self.kernel.send_to_client(&packet));
+                self.note(self.kernel.send_to_client(packet.flow.client, &packet.bytes));
             }
             Effect::Send(_, Message::Local(LocalMessage::Dropped(why, count))) => {
                 *self.counts.dropped.entry(name(why)).or_default() += u64::from(count);
@@ -385,12 +370,19 @@ impl RunningRoles {
             Effect::Send(_, Message::Local(LocalMessage::Remember(memory))) => {
                 self.observers.to_remember.send_replace(Some((Arc::clone(&self.stored), memory)));
             }
+            Effect::Send(_, Message::Local(LocalMessage::Agreed(fleet))) => self.on_agreed(&fleet),
+            Effect::Send(_, Message::Local(LocalMessage::Ask(address))) => {
+                self.tell_neighbours(address, Neighbours::ask)
+            }
+            Effect::Send(_, Message::Local(LocalMessage::Announce(address))) => {
+                self.tell_neighbours(address, Neighbours::announce);
+            }
             Effect::Send(_, Message::Local(message)) => self.pass_on(&message),
         }
     }
 
     /// From one process of this machine to others.
-    fn pass_on(&mut self, message: &LocalMessage) {
+    pub(super) fn pass_on(&mut self, message: &LocalMessage) {
         match (message, &mut self.edge, &self.ingress) {
             (LocalMessage::Fleet(fleet), ..) => {
                 if fleet.revision().is_amended() {
@@ -416,7 +408,7 @@ impl RunningRoles {
     fn put_into_xdp(&mut self, flow: &Flow) {
         if self.agent.as_ref().is_some_and(|host| host.process.is_open(flow)) {
             self.kernel.maps().into_iter().for_each(|maps| maps.unpark(flow));
-            self.kernel.speed_up(flow, self.settings.address);
+            self.kernel.speed_up(flow, self.node());
         }
     }
 
@@ -425,9 +417,10 @@ impl RunningRoles {
         self.counts.services.entry(packet.flow.service).or_default().add(1, packet.bytes.len() as u64);
     }
 
-    fn send_directly(&mut self, to: NodeId, message: Option<&PeerMessage>) {
-        self.codecs.encode(address_of(to), message, &mut self.datagram);
-        self.note(self.kernel.socket.send_to(&self.datagram, (address_of(to), PORT)));
+    pub(super) fn send_directly(&mut self, to: NodeId, message: Option<&PeerMessage>) {
+        let to = self.addresses.of(to);
+        self.codecs.encode(to, message, &mut self.datagram);
+        self.note(self.kernel.send_to_peer(&self.datagram, to));
     }
 
     pub(super) fn note(&mut self, sent: std::io::Result<usize>) {

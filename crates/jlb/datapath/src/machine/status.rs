@@ -2,11 +2,15 @@
 
 use std::net::SocketAddr;
 
-use quorate_fleet_catalog::address::{address_of, node_of};
+use quorate_fleet_catalog::address::node_of;
 use quorate_fleet_catalog::report::{Report, Sighting, sentence};
 use quorate_protocols::jlb::{Flow, FlowDirectory, Rendezvous};
 
+use super::host::name_of;
 use super::roles::RunningRoles;
+
+/// How many faults a report names.
+const FAULTS_MAX: usize = 16;
 
 impl RunningRoles {
     pub(super) fn report(&self, client: Option<SocketAddr>) -> Report {
@@ -21,6 +25,7 @@ impl RunningRoles {
             };
             self.fleet.services().keys().map(flow)
         });
+        let address_of = |node| self.addresses.of(node);
         let unfit = self.host.iter().flat_map(|host| &host.unfit);
         let mut report = Report {
             revision: self.fleet.revision().stored,
@@ -35,7 +40,9 @@ impl RunningRoles {
             load: self.agent.as_ref().map(|host| host.process.load()),
             limit: self.host.as_ref().map(|host| host.limit).filter(|limit| *limit < u32::MAX),
             weight: self.host.as_ref().map(|host| host.weight(&self.settings)),
-            unfit: unfit.map(|(service, reason)| (service.to_string(), reason.name().to_owned())).collect(),
+            unfit: unfit.map(|(service, reason)| (service.to_string(), name_of(*reason).to_owned())).collect(),
+            found_limit: self.host.as_ref().and_then(|host| host.found_limit).map(|(limit, _)| limit),
+            held: self.takeover.iter().flat_map(|takeover| takeover.process.held()).collect(),
             rejections: self.counts.rejections.iter().map(|(why, count)| (why.name().to_owned(), *count)).collect(),
             rejected: self.counts.rejected,
             claiming: self.agent.as_ref().map_or(0, |host| host.process.claim_count() as u64),
@@ -52,10 +59,15 @@ impl RunningRoles {
             report.probes = edge.probes.iter().map(|(service, probe)| (service.to_string(), probe.clone())).collect();
             match &edge.announced {
                 Ok(addresses) => report.announced = addresses.iter().copied().collect(),
-                Err(why) => report.faults.push(sentence(why)),
+                Err(why) => report.faults.push(why.clone()),
             }
         }
+        report.faults.extend(self.listed.iter().flat_map(|listed| listed.plan.fault.clone()));
         self.kernel.describe(&mut report);
+        report
+            .faults
+            .extend([self.faults_of_entry_probes(), self.faults_of_holder(), self.faults_of_host_probes()].concat());
+        report.faults = report.faults.iter().take(FAULTS_MAX).map(|fault| sentence(fault)).collect();
         report.rejections.retain(|_, count| *count > 0);
         report.dropped.retain(|_, count| *count > 0);
         report
@@ -63,6 +75,7 @@ impl RunningRoles {
 
     fn sightings(&self, flow: &Flow) -> [Option<Sighting>; 3] {
         let me = node_of(self.settings.address);
+        let address_of = |node| self.addresses.of(node);
         let sighting = |role: &str, host| {
             let (role, service) = (role.to_owned(), flow.service.to_string());
             Sighting { role, service, host: address_of(host), decided_by: None, revision: None, since_ms: None }

@@ -4,16 +4,20 @@
 //! |--------|-----|
 //! | `devices` | the network cards of the machine |
 //! | `setup` | the routes, rules and settings of each role. They outlive the process |
+//! | `rules` | those rules that come before the kernel's own addresses |
+//! | `neighbours` | ARP and neighbour discovery, which end with the process |
 //! | `repair` | puts back what another program has removed |
 //! | `announce` | the routes for a routing daemon, which end with the process |
 
 mod announce;
 mod devices;
+mod neighbours;
 mod repair;
+mod rules;
 mod setup;
 
 use std::io::Write;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
@@ -23,6 +27,7 @@ use tappers::{Interface, Tun};
 pub(crate) use self::announce::announce;
 pub use self::announce::hold_routes;
 pub(crate) use self::devices::{Device, Devices};
+pub(crate) use self::neighbours::{Neighbours, Remark};
 pub(crate) use self::repair::repair;
 pub(crate) use self::setup::{Applied, Setup, remove};
 
@@ -35,10 +40,24 @@ pub(crate) const NUMBER: u32 = 6080;
 ///
 /// # Errors
 /// When it has no default route.
-pub fn default_address() -> anyhow::Result<Ipv4Addr> {
-    let routes = query("-4 route get 192.0.2.1").unwrap_or_default(); // asks the routing table, and sends nothing
-    let address = routes.first().and_then(|route| route["prefsrc"].as_str()?.parse().ok());
+pub fn default_address() -> anyhow::Result<IpAddr> {
+    // This asks the routing table, and sends nothing.
+    let mut routes = ["-4 route get 192.0.2.1", "-6 route get 2001:db8::1"].into_iter().flat_map(query).flatten();
+    let address = routes.find_map(|route| route["prefsrc"].as_str()?.parse().ok());
     address.context("cannot tell at which address other machines reach this one: say --address")
+}
+
+/// All addresses of this machine.
+///
+/// # Errors
+/// When `ip` fails.
+pub fn own_addresses() -> anyhow::Result<Vec<IpAddr>> {
+    Ok(query("address show")?.iter().flat_map(devices::networks).map(|network| network.addr()).collect())
+}
+
+/// The unspecified address of the same family.
+pub(crate) fn any_address_like(ip: IpAddr) -> IpAddr {
+    if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
 }
 
 /// Opens the TUN device, which takes packets of up to `mtu` bytes.

@@ -7,18 +7,21 @@
 //! | host    | the services' addresses on the TUN device, and a rule for packets from them | replies pass the agent, and TCP's segments fit |
 //! | host    | `arp_ignore`, `arp_announce` | no neighbour takes the host for the service |
 //! | host    | behind DNAT: a table of nftables that marks replies | their source is the container's when they are routed |
+//! | host    | `accept_local`, `use_oif_addrs_only` | its own programs are clients too |
+//! | both    | no `ip_early_demux` | the kernel forwards no packet for which it has found a socket |
 //! | all     | forwarding on `lo` | the programs may look up routes |
 //! | all     | `rp_filter` is not strict | a packet may come on another device than its answer takes |
 
-use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use anyhow::Context;
 use quorate_fleet_catalog::address::is_routable;
 use quorate_protocols::gossip::Roles;
 use serde_json::Value;
 
-use super::{Devices, NUMBER, TUN, batch, family, ip, query, run};
+use super::rules::{self, ENTRY_TABLE, EarlyRule, SERVICE_TABLE};
+use super::{Device, Devices, NUMBER, TUN, batch, family, ip, query, run};
 use crate::answers::knocker;
 
 /// The mark of replies from a container, and the preference of the rules that keep an ingress from routing.
@@ -28,7 +31,7 @@ const NFT_TABLE: &str = "inet quorate";
 /// What a machine wants.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Setup {
-    pub address: Ipv4Addr,
+    pub address: IpAddr,
     pub roles: Roles,
     /// As `--devices` has them.
     pub named: Vec<String>,
@@ -38,9 +41,11 @@ pub(crate) struct Setup {
     pub probes: bool,
     /// The addresses of the cluster's nodes, which no service may take from an ingress.
     pub nodes: Vec<IpAddr>,
-    /// The addresses of a host's own services, or else of all. At an ingress one that is gone stays, since its packets would otherwise
-    /// circle between the router and this machine.
-    pub addresses: BTreeSet<IpAddr>,
+    /// Of an ingress or an egress: the addresses of all services. One that is gone stays, since its packets would otherwise circle
+    /// between the router and this machine.
+    pub passed: BTreeSet<IpAddr>,
+    /// Of a host: the addresses of its own services.
+    pub served: BTreeSet<IpAddr>,
     /// Whether a host knows that it needs no other address.
     pub is_complete: bool,
     /// Whether a server of this host is behind DNAT.
@@ -55,23 +60,32 @@ pub(crate) struct Applied {
     pub faults: Vec<String>,
     /// The addresses that were set up or tried.
     pub addresses: BTreeSet<IpAddr>,
-    /// Those that an ingress does not take.
-    pub refused: BTreeSet<IpAddr>,
+    /// Those that an ingress does not take, each with its owner.
+    pub refused: BTreeMap<IpAddr, &'static str>,
 }
 
 impl Setup {
+    /// All addresses that the machine has to do with.
+    pub fn addresses(&self) -> BTreeSet<IpAddr> {
+        &self.passed | &self.served
+    }
+
+    /// The machine's own addresses at which the probe of its entry arrives: one for each family of services.
+    pub fn entries(&self, devices: &Devices) -> Vec<IpAddr> {
+        let is_probed = self.probes && self.roles.has(Roles::INGRESS);
+        let sources = self.passed.iter().filter(|_| is_probed).filter_map(|ip| devices.source(self.address, *ip));
+        Vec::from_iter(BTreeSet::from_iter(sources))
+    }
+
     /// A step that fails harms no other.
     pub fn apply(&self, devices: &Devices) -> Applied {
-        let (mut applied, mut outcomes) =
-            (Applied { addresses: self.addresses.clone(), ..Applied::default() }, Vec::new());
+        let mut applied = Applied { addresses: self.addresses(), ..Applied::default() };
+        let mut outcomes = Vec::new();
+        if devices.tun.as_ref().is_some_and(|tun| tun.mtu != self.mtu) {
+            outcomes.push(ip(&format!("link set dev {TUN} mtu {}", self.mtu)).map(drop));
+        }
         for family_name in ["-4", "-6"] {
-            let addresses = Vec::from_iter(self.addresses.iter().copied().filter(|ip| family(*ip) == family_name));
-            let missing = match addresses.is_empty() {
-                true => continue,
-                false if self.roles.has(Roles::INGRESS) => self.missing_at_ingress(&addresses, devices, &mut applied),
-                false if self.roles.has(Roles::HOST_AGENT) => missing_at_host(&addresses),
-                false => continue,
-            };
+            let missing = self.missing(family_name, devices, &mut applied);
             outcomes
                 .push(missing.and_then(|missing| batch(family_name, &missing).map(|()| applied.added.extend(missing))));
         }
@@ -89,19 +103,57 @@ impl Setup {
         applied
     }
 
+    /// A host gets an address last, since it would reset the connections of other hosts until its rules are there.
+    fn missing(&self, family_name: &str, devices: &Devices, applied: &mut Applied) -> anyhow::Result<Vec<String>> {
+        let (is_ingress, is_host) = (self.roles.has(Roles::INGRESS), self.roles.has(Roles::HOST_AGENT));
+        let is_meant = |ip: &IpAddr| family(*ip) == family_name;
+        let addresses = Vec::from_iter(applied.addresses.iter().copied().filter(is_meant));
+        if addresses.is_empty() || !(is_ingress || is_host) {
+            return Ok(Vec::new());
+        }
+        let rules = query(&format!("{family_name} rule list"))?;
+        let served = Vec::from_iter(self.served.iter().copied().filter(is_meant));
+        let (mut missing, mut early) = (Vec::new(), Vec::from_iter(is_host.then_some(EarlyRule::Check)));
+        if is_ingress {
+            missing.extend(self.missing_at_ingress(&addresses, &rules, devices, applied)?);
+            if is_host && family_name == "-6" {
+                early.extend([EarlyRule::OwnConnections, EarlyRule::OwnQuestions]);
+            }
+            early.extend(is_host.then_some(EarlyRule::Services));
+        } else {
+            let unoccupied = served.iter().copied().filter(|ip| !devices.occupied.contains(ip));
+            early.extend(unoccupied.map(EarlyRule::OwnClients));
+        }
+        for entry in self.entries(devices).into_iter().filter(is_meant) {
+            if !routes_in(family_name, ENTRY_TABLE).contains_key(&entry.to_string()) {
+                missing.push(format!("route replace {entry} dev {TUN} table {ENTRY_TABLE}"));
+            }
+            early.push(EarlyRule::Entry);
+        }
+        missing.extend(rules::missing(&early, &rules));
+        if !served.is_empty() {
+            missing.extend(missing_at_host(&served, &rules)?);
+        }
+        Ok(missing)
+    }
+
     fn missing_at_ingress(
         &self,
         addresses: &[IpAddr],
+        rules: &[Value],
         devices: &Devices,
         applied: &mut Applied,
     ) -> anyhow::Result<Vec<String>> {
-        let family = family(addresses[0]);
-        let (routes, rules) = (own_routes(family), query(&format!("{family} rule list"))?);
-        let mut missing = Vec::new();
-        if !has_rule(&rules, NUMBER, "src", "all") {
+        let (family, is_host) = (family(addresses[0]), self.roles.has(Roles::HOST_AGENT));
+        let table = if is_host { SERVICE_TABLE } else { NUMBER };
+        // The machine's own connections would otherwise come from the service's address, which a host has too.
+        let source = devices.source(self.address, addresses[0]).filter(|_| is_host).map(|own| own.to_string());
+        let (routes, mut missing) = (routes_in(family, table), Vec::new());
+        if !is_host && !rules.iter().any(is_rule_of_ingress) {
             missing.push(format!("rule add preference {NUMBER} lookup {NUMBER}"));
         }
-        let new = Vec::from_iter(addresses.iter().filter(|ip| !routes.contains(&ip.to_string())));
+        let is_set_up = |ip: &&IpAddr| routes.get(&ip.to_string()) == Some(&source) && !devices.occupied.contains(ip);
+        let new = Vec::from_iter(addresses.iter().filter(|ip| !is_set_up(ip)));
         let main = if new.is_empty() { String::new() } else { ip(&format!("{family} route show"))? };
         let words = || main.split_whitespace();
         let routers: BTreeSet<_> =
@@ -110,25 +162,26 @@ impl Setup {
         let earlier: BTreeSet<_> =
             main.lines().filter_map(|line| Some(line.split_once(&format!(" dev {TUN} "))?.0)).collect();
         for &service in new {
-            let owner = if self.nodes.contains(&service) {
-                Some("node")
-            } else {
-                routers.contains(&*service.to_string()).then_some("router")
-            };
-            if let Some(owner) = owner {
-                applied.faults.push(format!(
-                    "cannot serve {service}: it is the address of a {owner}. Correct --serve at the hosts"
-                ));
-                applied.refused.insert(service);
+            let owners = [
+                (self.nodes.contains(&service), "a node"),
+                (routers.contains(&*service.to_string()), "a router"),
+                (devices.occupied.contains(&service), "one of its own cards"),
+            ];
+            if let Some((_, owner)) = owners.into_iter().find(|(has_it, _)| *has_it) {
+                applied.refused.insert(service, owner);
+                if routes.contains_key(&service.to_string()) {
+                    missing.push(format!("route delete {service} table {table}"));
+                }
                 continue;
             }
-            missing.push(format!("route replace {service} dev {TUN} table {NUMBER}"));
+            let source = source.as_ref().map(|own| format!(" src {own}")).unwrap_or_default();
+            missing.push(format!("route replace {service} dev {TUN} table {table}{source}"));
             if earlier.contains(&*service.to_string()) {
                 missing.push(format!("route delete {service} dev {TUN}"));
             }
         }
         for card in devices.cards.iter().filter(|card| family == "-4" && **card != devices.home) {
-            if is_set(&format!("ipv4/conf/{}/forwarding", card.name), "0") && !has_rule(&rules, NEXT, "iif", &card.name)
+            if is_set(&format!("ipv4/conf/{}/forwarding", card.name), "0") && !has_rule(rules, NEXT, "iif", &card.name)
             {
                 missing.push(format!("rule add preference {NEXT} iif {} blackhole", card.name));
             }
@@ -140,7 +193,7 @@ impl Setup {
         let links = query(&format!("address show dev {TUN}"))?;
         let present = links.iter().filter_map(|link| link["addr_info"].as_array()).flatten();
         let present = present.filter_map(|address| address["local"].as_str()?.parse::<IpAddr>().ok());
-        for gone in present.filter(|address| is_routable(*address) && !self.addresses.contains(address)) {
+        for gone in present.filter(|address| is_routable(*address) && !self.served.contains(address)) {
             let (family, bits) = (family(gone), if gone.is_ipv4() { 32 } else { 128 });
             ip(&format!("{family} address delete {gone}/{bits} dev {TUN}"))?;
             let _ = ip(&format!("{family} rule delete preference {NUMBER} from {gone}")); // another program may have
@@ -154,17 +207,18 @@ impl Setup {
         if self.has_programs {
             set("ipv4/conf/lo/forwarding", "1")?;
         }
-        if is_ingress && self.addresses.iter().any(IpAddr::is_ipv4) {
+        if is_ingress && self.addresses().iter().any(IpAddr::is_ipv4) {
             names().try_for_each(|name| set(&format!("ipv4/conf/{name}/forwarding"), "1"))?;
         }
         let forwards = is_ingress || (self.roles.has(Roles::EGRESS) && self.has_programs);
-        if forwards && self.addresses.iter().any(IpAddr::is_ipv6) && !is_set("ipv6/conf/all/forwarding", "1") {
+        if forwards && self.addresses().iter().any(IpAddr::is_ipv6) && !is_set("ipv6/conf/all/forwarding", "1") {
             // A machine that forwards ignores the advertisements of its router, unless this is 2.
             let advertisements = names().map(|name| format!("ipv6/conf/{name}/accept_ra"));
             advertisements.filter(|setting| is_set(setting, "1")).try_for_each(|setting| set(&setting, "2"))?;
             set("ipv6/conf/all/forwarding", "1")?;
         }
-        let has_detours = (is_host && self.has_programs) || (is_ingress && (self.probes || devices.cards.len() > 1));
+        let has_detours =
+            (is_host && self.has_programs) || (is_ingress && (is_host || self.probes || devices.cards.len() > 1));
         for name in names().filter(|_| has_detours).chain(is_host.then_some(TUN)) {
             if effective(name, "rp_filter") == 1 {
                 let loosened = set(&format!("ipv4/conf/{name}/rp_filter"), "2");
@@ -173,7 +227,20 @@ impl Setup {
                 }
             }
         }
-        for name in names().filter(|_| is_host) {
+        if is_ingress && is_host {
+            set("ipv4/ip_early_demux", "0")?;
+        }
+        // IPv6 would take the service's address for the source of a connection to it. An ingress names the source in its routes.
+        let has_ipv6 = |card: &&Device| card.networks.iter().any(|network| network.addr().is_ipv6());
+        let needs_source = !is_ingress && self.served.iter().any(IpAddr::is_ipv6);
+        for card in devices.cards.iter().filter(|_| needs_source).filter(has_ipv6) {
+            let _ = set(&format!("ipv6/conf/{}/use_oif_addrs_only", card.name), "1"); // as below
+        }
+        // XDP unwraps the packets of the host's own connections on the card.
+        for name in names().filter(|_| is_host && !is_ingress && self.has_programs).chain(is_host.then_some(TUN)) {
+            let _ = set(&format!("ipv4/conf/{name}/accept_local"), "1"); // a container may not, and other clients do not need it
+        }
+        for name in devices.answering.iter().filter(|_| is_host) {
             // With 3, the kernel answers for all its addresses but those of the scope `host`.
             for (setting, value) in [("arp_ignore", "3"), ("arp_announce", "2")] {
                 if effective(name, setting) == 0 {
@@ -186,40 +253,68 @@ impl Setup {
 
     fn mark_replies(&self) -> anyhow::Result<()> {
         let rule = |service: &IpAddr| {
-            let (family, headers) = if service.is_ipv4() { ("ip", 40) } else { ("ip6", 60) };
+            let family = nft_family(service);
             let of = format!("ct direction reply ct status dnat ct original {family} daddr {service}");
             // A container knows no smaller MTU, and would lose a datagram to learn it. One that must stay whole has no number.
             let cut = format!("{of} ip protocol udp ip length > {} ip id != 0 ip frag-off set 0\n", self.mtu);
             format!(
                 "{}{of} meta mark set {NEXT} tcp flags & syn == syn tcp option maxseg size set {}\n",
                 if service.is_ipv4() { &cut[..] } else { "" },
-                self.mtu - headers
+                self.segment_bytes(service)
             )
         };
         let present = run("nft", &format!("list table {NFT_TABLE}"), "", "nftables").unwrap_or_default();
-        if self.addresses.iter().all(|service| present.contains(&format!(" daddr {service} "))) {
+        let has_rule = |service: &IpAddr| {
+            let ends = [format!(" daddr {service} "), format!("size set {}", self.segment_bytes(service))];
+            present.lines().any(|line| ends.iter().all(|end| line.contains(end)))
+        };
+        if self.served.iter().all(has_rule) {
             return Ok(());
         }
         // The agent's own copy of a reply would seem to be a new connection, and get another port.
-        let rules = String::from_iter(self.addresses.iter().map(rule));
+        let rules = String::from_iter(self.served.iter().map(rule));
+        // DNAT would give a client's packet to the container before the ingress has chosen a host.
+        let untracked =
+            |service: &IpAddr| format!("iifname != {{ {TUN}, lo }} {} daddr {service} notrack\n", nft_family(service));
+        let untracked = String::from_iter(self.served.iter().filter(|_| self.roles.has(Roles::INGRESS)).map(untracked));
         let script = format!(
             "table {NFT_TABLE}\ndelete table {NFT_TABLE}\ntable {NFT_TABLE} {{
              chain forwarded {{ type filter hook prerouting priority -140\n{rules} }}
+             chain arrived {{ type filter hook prerouting priority -300\n{untracked} }}
              chain redirected {{ type route hook output priority -140\n{rules} }}
              chain sent {{ type filter hook output priority -300\nmeta mark {NUMBER} notrack\n }}\n}}\n"
         );
         run("nft", "--file -", &script, "nftables").map(drop)
     }
+
+    fn segment_bytes(&self, service: &IpAddr) -> u32 {
+        self.mtu - if service.is_ipv4() { 40 } else { 60 }
+    }
 }
 
-fn missing_at_host(addresses: &[IpAddr]) -> anyhow::Result<Vec<String>> {
+fn nft_family(ip: &IpAddr) -> &'static str {
+    if ip.is_ipv4() { "ip" } else { "ip6" }
+}
+
+/// The rule that leads all packets to the table of an ingress that is no host.
+fn is_rule_of_ingress(rule: &Value) -> bool {
+    rule["priority"] == NUMBER && rule["src"] == "all" && rule["fwmark"].is_null() && rule["dst"].is_null()
+}
+
+fn missing_at_host(addresses: &[IpAddr], rules: &[Value]) -> anyhow::Result<Vec<String>> {
     let family = family(addresses[0]);
-    let rules = query(&format!("{family} rule list"))?;
     let links = query(&format!("{family} address show dev {TUN}"))?;
     let present = || links.iter().filter_map(|link| link["addr_info"].as_array()).flatten();
     let mut missing = Vec::new();
+    // The machine was an ingress, whose rule would lead all its packets to the route below.
+    let mut rules = rules;
+    if rules.iter().any(is_rule_of_ingress) {
+        let count = rules.iter().filter(|rule| rule["priority"] == NUMBER).count();
+        missing.extend(vec![format!("rule delete preference {NUMBER}"); count]);
+        rules = &[];
+    }
     let route = format!("route replace default dev {TUN} table {NUMBER}");
-    if !own_routes(family).contains("default") {
+    if !routes_in(family, NUMBER).contains_key("default") {
         missing.push(route.clone());
     }
     let knocker = knocker(addresses[0]).to_string();
@@ -228,7 +323,7 @@ fn missing_at_host(addresses: &[IpAddr]) -> anyhow::Result<Vec<String>> {
         (NUMBER, "fwmark", format!("{NEXT:#x}"), format!("fwmark {NEXT} lookup {NUMBER}")),
         (NUMBER, "dst", knocker.clone(), format!("to {knocker} lookup {NUMBER}")),
     ] {
-        if !has_rule(&rules, preference, key, &value) {
+        if !has_rule(rules, preference, key, &value) {
             missing.push(format!("rule add preference {preference} {rule}"));
         }
     }
@@ -244,7 +339,7 @@ fn missing_at_host(addresses: &[IpAddr]) -> anyhow::Result<Vec<String>> {
             }
             Some(_) => {}
         }
-        if !has_rule(&rules, NUMBER, "src", &service.to_string()) {
+        if !has_rule(rules, NUMBER, "src", &service.to_string()) {
             missing.push(format!("rule add preference {NUMBER} from {service} lookup {NUMBER}"));
         }
     }
@@ -255,10 +350,11 @@ fn has_rule(rules: &[Value], preference: u32, key: &str, value: &str) -> bool {
     rules.iter().any(|rule| rule["priority"] == preference && rule[key] == value)
 }
 
-/// The destinations in the table of JLB. The kernel does not know a table without routes.
-fn own_routes(family: &str) -> BTreeSet<String> {
-    let routes = query(&format!("{family} route show table {NUMBER}")).unwrap_or_default();
-    routes.iter().filter_map(|route| Some(route["dst"].as_str()?.to_owned())).collect()
+/// The destinations in a table of JLB, each with its source address. The kernel does not know a table without routes.
+fn routes_in(family: &str, table: u32) -> BTreeMap<String, Option<String>> {
+    let routes = query(&format!("{family} route show table {table}")).unwrap_or_default();
+    let text = |value: &Value| value.as_str().map(str::to_owned);
+    routes.iter().filter_map(|route| Some((text(&route["dst"])?, text(&route["prefsrc"])))).collect()
 }
 
 /// Removes the TUN device with its addresses and routes, the rules, and the table of nftables.
@@ -270,6 +366,7 @@ pub(crate) fn remove() -> anyhow::Result<()> {
         }
     }
     for family in ["-4", "-6"] {
+        rules::remove(family)?;
         for rule in
             [format!("preference {} fwmark {NUMBER}", NUMBER - 1), format!("preference {NUMBER} lookup {NUMBER}")]
         {

@@ -1,12 +1,12 @@
 //! The maps: what the processes tell the programs, and what the programs count.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use anyhow::Context;
 use aya::maps::{Array, HashMap, MapData, MapError, PerCpuArray};
 use aya::{Ebpf, Pod};
-use quorate_fleet_catalog::address::address_of;
+use quorate_fleet_catalog::address::{ipv4_of, node_of};
 use quorate_fleet_catalog::report::{Report, Traffic};
 use quorate_protocols::jlb::{Fleet, Flow, Reason, ServiceAddress};
 
@@ -40,6 +40,7 @@ pub(crate) struct Maps {
     verdicts: HashMap<MapData, u32, u32>,
     rejections: PerCpuArray<MapData, u64>,
     spreads: HashMap<MapData, [u8; 20], [u16; SPREAD + 1]>,
+    doors: HashMap<MapData, [u8; 16], [u32; 2]>,
     /// What the maps have, so that only changes are written.
     written_egresses: Option<Vec<Ipv4Addr>>,
     written_detours: BTreeSet<Ipv4Addr>,
@@ -70,6 +71,7 @@ impl Maps {
             verdicts: take("verdicts")?.try_into()?,
             rejections: take("rejections")?.try_into()?,
             spreads: take("spreads")?.try_into()?,
+            doors: take("doors")?.try_into()?,
             written_egresses: None,
             written_detours: BTreeSet::new(),
             written_spreads: BTreeMap::new(),
@@ -107,14 +109,13 @@ impl Maps {
 
     /// Call this after the flows of hosts that have left are removed, since their slots become free.
     pub fn set_fleet(&mut self, fleet: &Fleet) -> Result<(), MapError> {
-        replace_keys(&mut self.machines, fleet.machines().keys().map(|node| address_of(*node).octets()).collect())?;
+        replace_keys(&mut self.machines, fleet.machines().keys().map(|node| ipv4_of(*node).octets()).collect())?;
         replace_keys(
             &mut self.addresses,
             fleet.services().keys().map(|service| layout::address(service.ip)).collect(),
         )?;
-        self.host_slots.retain(|host, _| {
-            fleet.is_host(quorate_fleet_catalog::address::node_of(*host)) || host.octets() == self.settings.address
-        });
+        self.host_slots
+            .retain(|host, _| fleet.is_host(node_of((*host).into())) || host.octets() == self.settings.address);
         self.service_slots.retain(|service, _| fleet.services().contains_key(service));
         self.publish()
     }
@@ -151,6 +152,12 @@ impl Maps {
             self.forget_next_hops();
         }
         Ok(())
+    }
+
+    /// TC moves the packets for `services` to the device `tun`, and the probes for the machine's `own` addresses.
+    pub fn set_doors(&mut self, tun: u32, services: &BTreeSet<IpAddr>, own: &[IpAddr]) -> Result<(), MapError> {
+        let services = services.iter().map(|ip| (layout::address(*ip), [tun, 0]));
+        replace(&mut self.doors, services.chain(own.iter().map(|ip| (layout::address(*ip), [tun, 1]))).collect())
     }
 
     pub fn forget_next_hops(&mut self) {
@@ -259,7 +266,7 @@ impl Maps {
     pub fn count_into(&self, report: &mut Report) {
         for (host, slot) in self.host_slots.iter().filter(|(host, _)| host.octets() != self.settings.address) {
             let Traffic { packets, bytes } = self.counter(*slot);
-            report.hosts.entry(*host).or_default().add(packets, bytes);
+            report.hosts.entry((*host).into()).or_default().add(packets, bytes);
         }
         for (service, slot) in &self.service_slots {
             let Traffic { packets, bytes } = self.counter(SLOTS + slot);
@@ -308,7 +315,7 @@ fn replace_keys<K: Pod + Ord>(map: &mut HashMap<MapData, K, u32>, wanted: BTreeS
     wanted.difference(&present).try_for_each(|key| map.insert(key, 1, 0))
 }
 
-fn replace(map: &mut HashMap<MapData, u32, u32>, wanted: BTreeMap<u32, u32>) -> Result<(), MapError> {
+fn replace<K: Pod + Ord, V: Pod>(map: &mut HashMap<MapData, K, V>, wanted: BTreeMap<K, V>) -> Result<(), MapError> {
     let present = map.keys().collect::<Result<Vec<_>, _>>()?;
     present.iter().filter(|key| !wanted.contains_key(key)).try_for_each(|key| map.remove(key))?;
     wanted.iter().try_for_each(|(key, value)| map.insert(key, value, 0))

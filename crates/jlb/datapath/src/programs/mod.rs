@@ -7,7 +7,8 @@ mod cards;
 mod layout;
 mod maps;
 
-use std::net::Ipv4Addr;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::path::{Path as FilePath, PathBuf};
 
 use anyhow::{Context, ensure};
@@ -31,8 +32,11 @@ const BPF_FS_MAGIC: u32 = 0xcafe_4a11;
 pub(crate) struct Programs {
     pub maps: Maps,
     pub cards: Cards,
-    /// Why replies take the user-space path.
-    pub reply_note: Option<String>,
+    /// Why there is no program in TC.
+    pub tc_note: Option<String>,
+    /// The cards at which TC was tried, by their index.
+    sorted: BTreeSet<u32>,
+    pins: Option<PathBuf>,
     /// Holds the links that are not pinned.
     object: Ebpf,
 }
@@ -67,6 +71,7 @@ impl Programs {
         prepare: impl FnOnce(&mut Maps) -> Result<(), MapError>,
         folder: &FilePath,
     ) -> anyhow::Result<Self> {
+        ensure!(settings.address.is_ipv4(), "it wraps packets only in IPv4, and this fleet's network is IPv6");
         let obstacles: Vec<_> = devices.cards.iter().filter_map(|card| obstacle(card, settings.path)).collect();
         ensure!(!devices.cards.is_empty(), "this machine has no network card with an address");
         ensure!(obstacles.len() < devices.cards.len(), "{}", obstacles.join("; "));
@@ -86,12 +91,15 @@ impl Programs {
         let mut maps = Maps::take(&mut object, ProgramSettings { bucket_mask: bucket_count - 1, ..own })?;
         maps.is_inherited = is_inherited;
         prepare(&mut maps)?;
-        let mut programs = Self { maps, cards: Cards::new(settings.path, pins.clone()), reply_note: None, object };
+        let cards = Cards::new(settings.path, pins.clone());
+        let mut programs = Self { maps, cards, tc_note: None, sorted: BTreeSet::new(), pins: pins.clone(), object };
         programs.follow(devices)?;
         ensure!(programs.cards.paths().next().is_some(), "{}", programs.cards.notes().join("; "));
         if settings.roles.has(Roles::HOST_AGENT) {
-            let failure = attach_tc(&mut programs.object, pins.as_deref()).err();
-            programs.reply_note = failure.map(|error| format!("replies in user space: TC needs Linux 6.6: {error:#}"));
+            let pin = pins.as_ref().map(|pins| pins.join("reply"));
+            if let Err(error) = attach_tc(&mut programs.object, "jlb_reply", (TUN, TcAttachType::Egress), pin) {
+                programs.tc_note = Some(format!("replies in user space: TC needs Linux 6.6: {error:#}"));
+            }
         }
         if pins.is_none() {
             let pins = settings.pins.display();
@@ -103,13 +111,20 @@ impl Programs {
     /// Gives each new card a program.
     pub fn follow(&mut self, devices: &Devices) -> anyhow::Result<()> {
         self.cards.follow(&mut self.object, devices)?;
+        let has_tun = self.maps.settings.roles & (Roles::INGRESS.0 | Roles::HOST_AGENT.0) != 0;
+        for (card, _) in self.cards.paths().filter(|(card, _)| has_tun && self.sorted.insert(card.index)) {
+            let pin = self.pins.as_ref().map(|pins| pins.join(format!("sort-{}", card.index)));
+            if let Err(error) = attach_tc(&mut self.object, "jlb_sort", (&card.name, TcAttachType::Ingress), pin) {
+                self.tc_note = Some(format!("new flows pass the forward chain: TC needs Linux 6.6: {error:#}"));
+            }
+        }
         self.maps.settings.ifindex = devices.default_ipv6.unwrap_or(devices.home.index);
         Ok(self.maps.set_cards(self.cards.paths().map(|(card, path)| (card.index, path)))?)
     }
 }
 
 /// Where the machine with this address pins its programs. The file system allows no dot in a name.
-pub(crate) fn folder(pins: &FilePath, address: Ipv4Addr) -> PathBuf {
+pub(crate) fn folder(pins: &FilePath, address: IpAddr) -> PathBuf {
     pins.join(format!("quorate-{}", address.to_string().replace('.', "-")))
 }
 
@@ -134,19 +149,23 @@ fn pins_in(folder: &FilePath, name: &str) -> anyhow::Result<Option<PathBuf>> {
     Ok(Some(pins))
 }
 
-fn attach_tc(object: &mut Ebpf, pins: Option<&FilePath>) -> anyhow::Result<()> {
-    let program: &mut SchedClassifier =
-        object.program_mut("jlb_reply").context("the object lacks a program")?.try_into()?;
-    program.load()?;
-    let pin = pins.map(|pins| pins.join("reply"));
+fn attach_tc(
+    object: &mut Ebpf,
+    name: &str,
+    (device, side): (&str, TcAttachType),
+    pin: Option<PathBuf>,
+) -> anyhow::Result<()> {
+    let program: &mut SchedClassifier = object.program_mut(name).context("the object lacks a program")?.try_into()?;
+    if program.fd().is_err() {
+        program.load()?;
+    }
     if let Some((pin, link)) = pin.as_ref().and_then(|pin| Some((pin, PinnedLink::from_pin(pin).ok()?))) {
         if program.attach_to_link(FdLink::from(link).try_into()?).is_ok() {
             return Ok(());
         }
         std::fs::remove_file(pin)?; // its device is gone
     }
-    let link =
-        program.attach_with_options(TUN, TcAttachType::Egress, TcAttachOptions::TcxOrder(LinkOrder::default()))?;
+    let link = program.attach_with_options(device, side, TcAttachOptions::TcxOrder(LinkOrder::default()))?;
     if let Some(pin) = pin {
         FdLink::try_from(program.take_link(link)?)?.pin(pin)?;
     }

@@ -1,15 +1,17 @@
-//! `quorate ingress`, `tracker`, `host-agent` and `egress`: the flags of a machine of a fleet. `quorate_fleet` runs it.
+//! `quorate ingress`, `tracker`, `host-agent`, `egress` and `jlb run`: the flags of a machine of a fleet. `quorate_fleet` runs it.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Parser, ValueEnum, value_parser};
+use quorate_client::endpoint::endpoints;
+use quorate_cluster_client::Cluster;
 use quorate_command_line::{Remote, block_on};
-use quorate_datapath::{Check, HostOptions, Path, Settings, default_address};
-use quorate_fleet::DaemonOptions;
+use quorate_datapath::{Check, HostOptions, Path, Settings, default_address, own_addresses};
+use quorate_fleet::{DaemonOptions, FileSource, FleetFile};
 use quorate_fleet_catalog::stored::AFFINITIES;
 use quorate_fleet_catalog::{address, change};
 use quorate_protocols::gossip::Roles;
@@ -48,6 +50,7 @@ impl Role {
   quorate tracker --endpoints 10.0.0.1:2379
   quorate ingress --also tracker,egress
   quorate host-agent --serve 203.0.113.1:80 --serve '[2001:db8::1]:443/udp' --limit 5000
+  quorate host-agent --serve 203.0.113.1:80 --also ingress,tracker
   quorate host-agent --serve 203.0.113.1:80 --check http://127.0.0.1:80/health --weight 200
   quorate host-agent --serve 203.0.113.1:53,203.0.113.1:53/udp --affinity none
   quorate host-agent --serve 203.0.113.1:21,203.0.113.1:30000-30099 --affinity client
@@ -55,12 +58,31 @@ impl Role {
 SIGTERM drains a host, and withdraws the routes of an ingress. SIGQUIT stops a host at once, for an upgrade.
 A role leaves its flows in the kernel for the next start. `quorate jlb clean` removes them.")]
 pub struct MachineArgs {
-    /// Further roles of this machine. An ingress cannot be a host.
+    /// Further roles of this machine.
     #[arg(long, value_name = "ROLE", value_delimiter = ',')]
     also: Vec<Role>,
-    /// The IPv4 address at which other machines reach this one [default: that of the default route].
+    /// What the host serves, like 203.0.113.1:80 or `[2001:db8::1]:53/udp`, or with a range of ports; may be repeated.
+    #[arg(long, value_name = "ADDRESS:PORT", value_delimiter = ',', value_parser = |text: &str| address::services(text).map(Ports), help_heading = "Host agent")]
+    serve: Vec<Ports>,
+    /// A health check, like `http://127.0.0.1:8080/health`, `https://localhost/health` or `tcp://127.0.0.1:5432`. With SERVICE= in front it is for one service only.
+    #[arg(long, value_name = "URL", help_heading = "Host agent")]
+    check: Vec<Check>,
+    /// The name that checks ask for, in Host and in TLS [default: that of their URL].
+    #[arg(long, value_name = "NAME", requires = "check", help_heading = "Host agent")]
+    check_host: Option<http::uri::Authority>,
+    /// What stays at one host: a flow; all flows of a client's address, for FTP or iperf3; or no datagram at all, for DNS.
+    #[arg(long, default_value = "flow", value_parser = PossibleValuesParser::new(AFFINITIES.map(|(name, _)| name)).map(affinity_named), help_heading = "Host agent")]
+    affinity: Affinity,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// The flags that a machine has with a file too.
+#[derive(clap::Args, Clone, Debug)]
+pub struct CommonArgs {
+    /// The address at which other machines reach this one [default: the one that the fleet's file lists, or that of the default route].
     #[arg(long)]
-    address: Option<Ipv4Addr>,
+    address: Option<IpAddr>,
     /// How packets are moved [default: the fastest that works].
     #[arg(long, value_parser = PossibleValuesParser::new(Path::ALL.map(Path::name)).map(path_named))]
     path: Option<Path>,
@@ -82,35 +104,23 @@ pub struct MachineArgs {
     /// The size of the flow table.
     #[arg(long, default_value_t = Options::default().flows_max, value_parser = value_parser!(u32).range(16..=100_000_000))]
     flows_max: u32,
-    /// What the host serves, like 203.0.113.1:80 or `[2001:db8::1]:53/udp`, or with a range of ports; may be repeated.
-    #[arg(long, value_name = "ADDRESS:PORT", value_delimiter = ',', value_parser = |text: &str| address::services(text).map(Ports), help_heading = "Host agent")]
-    serve: Vec<Ports>,
     /// The host's share of new flows, beside that of the others.
     #[arg(long, default_value_t = WEIGHT, value_parser = change::weight, help_heading = "Host agent")]
     weight: u32,
     /// For how long the weight of a host without flows grows from a tenth.
     #[arg(long, default_value = "10s", value_parser = duration::parse, help_heading = "Host agent")]
     slow_start: Duration,
-    /// A health check, like `http://127.0.0.1:8080/health`, `https://localhost/health` or `tcp://127.0.0.1:5432`. With SERVICE= in front it is for one service only.
-    #[arg(long, value_name = "URL", help_heading = "Host agent")]
-    check: Vec<Check>,
-    /// The name that checks ask for, in Host and in TLS [default: that of their URL].
-    #[arg(long, value_name = "NAME", requires = "check", help_heading = "Host agent")]
-    check_host: Option<http::uri::Authority>,
     /// A server whose cores or quota are used up to so many percent wants no new flows; 0 ignores the CPU.
     #[arg(long, value_name = "PERCENT", default_value_t = 90, value_parser = value_parser!(u32).range(0..=100), help_heading = "Host agent")]
     cpu_max: u32,
     /// A server with so many connections in its accept queue wants no new flows [default: over half of its backlog].
     #[arg(long, value_name = "CONNECTIONS", value_parser = value_parser!(u32).range(1..), help_heading = "Host agent")]
     queue_max: Option<u32>,
-    /// What stays at one host: a flow; all flows of a client's address, for FTP or iperf3; or no datagram at all, for DNS.
-    #[arg(long, default_value = "flow", value_parser = PossibleValuesParser::new(AFFINITIES.map(|(name, _)| name)).map(affinity_named), help_heading = "Host agent")]
-    affinity: Affinity,
     /// For how long a host waits for its flows to end after SIGTERM.
     #[arg(long, default_value = "70s", value_parser = duration::parse, help_heading = "Host agent")]
     stop_timeout: Duration,
-    /// With so many flows, the host takes a new one only if all hosts that were asked are at their limits [default: none].
-    #[arg(long, value_name = "FLOWS", help_heading = "Host agent")]
+    /// With so many flows, the host takes a new one only if all hosts that were asked are at their limits; a number or none [default: a quarter above the mean of the hosts].
+    #[arg(long, value_name = "FLOWS", value_parser = change::limit, help_heading = "Host agent")]
     limit: Option<u32>,
     /// A UDP flow whose client is silent lasts at least so long, and about twice as long at most.
     #[arg(long, default_value = "30s", value_parser = some_seconds, help_heading = "Host agent")]
@@ -124,8 +134,8 @@ pub struct MachineArgs {
     /// How many new flows XDP lets through in a second, on each core.
     #[arg(long, default_value_t = 20_000, value_parser = value_parser!(u32).range(1..=10_000_000), help_heading = "Ingress")]
     new_flows_max: u32,
-    /// How often each service is probed through the whole path; 0s is never.
-    #[arg(long, default_value = "10s", value_parser = duration::parse, help_heading = "Ingress")]
+    /// How often an ingress and a host probe the way of a client's packets; 0s is never.
+    #[arg(long, default_value = "10s", value_parser = duration::parse)]
     probe_every: Duration,
 }
 
@@ -151,16 +161,12 @@ impl MachineArgs {
         let roles = self.also.iter().map(|also| also.roles()).fold(role.roles(), Roles::and);
         if roles.has(Roles::HOST_AGENT) {
             ensure!(!self.serve.is_empty(), "say what this host serves, like --serve 203.0.113.1:80");
-            ensure!(
-                !roles.has(Roles::INGRESS),
-                "a host cannot be an ingress, since it would keep all packets for itself"
-            );
-        } else if !self.serve.is_empty() || self.limit.is_some() || self.quic_server_id.is_some() {
+        } else if !self.serve.is_empty() || self.common.limit.is_some() || self.common.quic_server_id.is_some() {
             bail!(
                 "--serve, --limit and --quic-server-id are for `quorate host-agent`. The other roles learn the services from the hosts"
             );
         } else {
-            let is_plain = self.check.is_empty() && self.weight == WEIGHT && self.affinity == Affinity::Flow;
+            let is_plain = self.check.is_empty() && self.common.weight == WEIGHT && self.affinity == Affinity::Flow;
             ensure!(is_plain, "--check, --weight and --affinity are for `quorate host-agent`");
         }
         for service in self.check.iter().filter_map(|check| check.service) {
@@ -171,40 +177,57 @@ impl MachineArgs {
     }
 
     fn settings(&self, role: Role, remote: &Remote) -> anyhow::Result<Settings> {
+        let roles = self.roles(role)?;
+        let address = self.common.address.map_or_else(default_address, Ok)?;
+        let mut settings = self.common.settings(address, roles, &remote.endpoints)?;
+        settings.services = self.serve.iter().flat_map(|ports| ports.0.clone()).collect();
+        settings.host.checks =
+            self.check.iter().map(|check| check.clone().asking_for(self.check_host.clone())).collect();
+        settings.host.affinity = self.affinity;
+        Ok(settings)
+    }
+}
+
+impl CommonArgs {
+    /// The settings of a machine that serves the objects of its fleet.
+    fn settings(&self, address: IpAddr, roles: Roles, nodes: &[String]) -> anyhow::Result<Settings> {
         let Self { path, mtu, flows_max, hops_max, new_flows_max, udp_idle, .. } = *self;
-        let (roles, address) = (self.roles(role)?, self.address.map_or_else(default_address, Ok)?);
-        ensure!(
-            address::is_routable(address.into()),
-            "other machines cannot reach {address}: choose another --address"
-        );
-        let options = Options { flows_max, hops_max, limit: self.limit.unwrap_or(u32::MAX), ..Options::default() };
-        let (services, pins) = (self.serve.iter().flat_map(|ports| ports.0.clone()).collect(), self.pins.clone());
+        ensure!(address::is_routable(address), "other machines cannot reach {address}: choose another --address");
         let ip_of = |node: &String| Some(node.rsplit('/').next()?.parse::<SocketAddr>().ok()?.ip());
-        let nodes = remote.endpoints.iter().filter_map(ip_of).collect();
         let host = HostOptions {
             weight: self.weight,
             slow_start: self.slow_start,
             cpu_max: Some(self.cpu_max).filter(|percent| *percent > 0),
             queue_max: self.queue_max.unwrap_or(u32::MAX),
-            checks: self.check.iter().map(|check| check.clone().asking_for(self.check_host.clone())).collect(),
-            affinity: self.affinity,
+            checks: Vec::new(),
+            affinity: Affinity::Flow,
         };
-        let (devices, probe_every) = (self.devices.clone(), Some(self.probe_every).filter(|every| !every.is_zero()));
         Ok(Settings {
             address,
             roles,
-            services,
-            nodes,
+            services: Vec::new(),
+            nodes: nodes.iter().filter_map(ip_of).collect(),
             path,
-            devices,
+            devices: self.devices.clone(),
             mtu,
-            pins,
-            options,
+            pins: self.pins.clone(),
+            options: Options { flows_max, hops_max, limit: self.limit.unwrap_or(u32::MAX), ..Options::default() },
             new_flows_max,
             udp_idle,
             host,
-            probe_every,
+            probe_every: Some(self.probe_every).filter(|every| !every.is_zero()),
         })
+    }
+
+    fn options(&self) -> DaemonOptions {
+        let Self { quic_server_id, metrics, stop_timeout, .. } = *self;
+        DaemonOptions {
+            quic_server_id,
+            has_limit: self.limit.is_some(),
+            state: self.state.clone(),
+            metrics,
+            stop_timeout,
+        }
     }
 }
 
@@ -246,7 +269,25 @@ impl NodeRole {
 /// Runs a machine until it is told to stop.
 pub async fn machine(remote: &Remote, role: Role, args: &MachineArgs) -> anyhow::Result<()> {
     let settings = args.settings(role, remote)?;
-    let MachineArgs { quic_server_id, metrics, stop_timeout, .. } = *args;
-    let options = DaemonOptions { quic_server_id, state: args.state.clone(), metrics, stop_timeout };
-    quorate_fleet::run(&remote.cluster(), &settings, &options).await
+    quorate_fleet::run(&remote.cluster(), &settings, &args.common.options()).await
+}
+
+/// Runs a machine of a file, with all roles but that of an egress, until it is told to stop.
+pub(super) async fn run(remote: &Remote, path: PathBuf, args: &CommonArgs) -> anyhow::Result<()> {
+    let file = FleetFile::read(&path)?;
+    let address = match args.address.map_or_else(|| listed_address(&file), |address| Ok(Some(address)))? {
+        Some(address) => address,
+        None if !file.cluster.is_empty() => default_address()?,
+        None => bail!("no address in `machines` of {} is one of this machine: add its own", path.display()),
+    };
+    let roles = Roles::INGRESS.and(Roles::TRACKER).and(Roles::HOST_AGENT);
+    let settings = args.settings(address, roles, &file.cluster)?;
+    let connect = |nodes: &[String]| Cluster::new(&endpoints(nodes), &remote.endpoints.credentials, remote.timeout);
+    quorate_fleet::run_file(FileSource { path, file, connect: &connect }, &settings, &args.options()).await
+}
+
+/// The address of this machine that the file lists.
+pub(super) fn listed_address(file: &FleetFile) -> anyhow::Result<Option<IpAddr>> {
+    let own = own_addresses()?;
+    Ok(file.machines.iter().copied().find(|address| own.contains(address)))
 }

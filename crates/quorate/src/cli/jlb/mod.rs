@@ -1,27 +1,43 @@
 //! The commands of JLB: the four roles (`machine`), and `quorate jlb`, which looks at a fleet and changes it.
 
+mod file;
+mod listed;
 pub mod machine;
 mod requests;
 mod secret;
 mod status;
 
-use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::bail;
+use quorate_client::endpoint::endpoints;
 use quorate_command_line::Remote;
+use quorate_command_line::log::LogArgs;
 use quorate_datapath::default_address;
+use quorate_fleet::FleetFile;
 use quorate_fleet_catalog::change::{self, Change};
 use quorate_fleet_catalog::stored::HostSettings;
 use quorate_runtime::clock;
 use quorate_timing::duration;
 
+use self::machine::CommonArgs;
+use self::requests::Authority;
+
 /// Where programs are pinned, unless a flag says otherwise.
 const PINS: &str = "/sys/fs/bpf";
 
-/// What to do with a fleet.
-#[derive(clap::Subcommand, Debug)]
-#[command(after_help = "A fleet, with one command on each machine:
+/// The file of a fleet, unless a flag says otherwise.
+const FILE: &str = "/etc/quorate/jlb.toml";
+
+/// The flags of `quorate jlb`.
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Two machines and a switch:
+  quorate jlb init --machines 10.0.0.11,10.0.0.12 --serve 10.0.0.100:80
+  quorate jlb run                                  on each, with a copy of the file
+
+A larger fleet with a cluster, with one command on each machine:
   quorate tracker                                  on two or three
   quorate ingress                                  where the routers send 203.0.113.1
   quorate host-agent --serve 203.0.113.1:80        beside each server
@@ -32,7 +48,46 @@ const PINS: &str = "/sys/fs/bpf";
   quorate jlb set 10.0.0.5 --weight 50
 
 `quorate dev --jlb` starts a whole fleet on this machine.")]
+pub struct JlbArgs {
+    /// The fleet's file. Commands that find none, or are given --endpoints, ask a cluster [default: /etc/quorate/jlb.toml].
+    #[arg(long, global = true, env = "QUORATE_JLB_FILE")]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    pub remote: Remote,
+    #[command(subcommand)]
+    pub verb: JlbCommand,
+}
+
+/// What to do with a fleet.
+#[derive(clap::Subcommand, Debug)]
 pub enum JlbCommand {
+    /// Write the file of a new fleet, with a secret of its own.
+    #[command(after_help = "Example:
+  quorate jlb init --machines 10.0.0.11,10.0.0.12 --serve 10.0.0.100:80,10.0.0.100:443")]
+    Init {
+        /// The addresses of its machines.
+        #[arg(long, required = true, value_name = "ADDRESS", value_delimiter = ',')]
+        machines: Vec<IpAddr>,
+        /// Where clients reach the servers, like 10.0.0.100:80. A free address of the machines' own network needs no router.
+        #[arg(long, required = true, value_name = "ADDRESS:PORT", value_delimiter = ',')]
+        serve: Vec<String>,
+    },
+    /// Run this machine of the fleet's file, as an ingress, a tracker and a host.
+    #[command(after_help = "Examples:
+  quorate jlb run
+  quorate jlb run --file fleet.toml --metrics 10.0.0.11:6081
+
+It follows changes of the file. SIGTERM hands its addresses to another machine and drains it. SIGQUIT does not drain it, for an upgrade.")]
+    Run {
+        #[command(flatten)]
+        args: Box<CommonArgs>,
+        #[command(flatten)]
+        log: LogArgs,
+    },
+    /// Check the fleet's file, without running it.
+    Check,
+    /// Replace the services that the cluster has by those of the fleet's file.
+    Apply,
     /// Show each machine with its flows, its traffic and what it has dropped.
     Status,
     /// Show where a client's flow is, who decided that, and when.
@@ -44,7 +99,7 @@ pub enum JlbCommand {
     /// Give a host no new flows. Those that it has go on. It stays drained when it restarts.
     Drain {
         /// The host's address.
-        host: Ipv4Addr,
+        host: IpAddr,
         /// After this time the host resets its connections, and its UDP flows start over at other hosts [default: never].
         #[arg(long, value_parser = duration::parse)]
         deadline: Option<Duration>,
@@ -53,7 +108,7 @@ pub enum JlbCommand {
     #[command(group(clap::ArgGroup::new("what").required(true).multiple(true)))]
     Set {
         /// The host's address.
-        host: Ipv4Addr,
+        host: IpAddr,
         /// Its share of new flows; a usual host has 100.
         #[arg(long, group = "what", value_parser = change::weight)]
         weight: Option<u32>,
@@ -72,18 +127,18 @@ pub enum JlbCommand {
     /// Give a drained host new flows again.
     Undrain {
         /// The host's address.
-        host: Ipv4Addr,
+        host: IpAddr,
     },
     /// Remove a machine that has stopped, without waiting for the others to do it. A machine that runs joins again.
     Remove {
         /// Its address.
-        machine: Ipv4Addr,
+        machine: IpAddr,
     },
     /// On a machine whose role has stopped: remove its programs, flows, routes and TUN device. Flows through it break.
     Clean {
         /// As the role had it.
         #[arg(long)]
-        address: Option<Ipv4Addr>,
+        address: Option<IpAddr>,
         /// As the role had it.
         #[arg(long, default_value = PINS)]
         pins: PathBuf,
@@ -103,13 +158,46 @@ pub enum JlbCommand {
 ///
 /// # Errors
 /// When the cluster does not answer, or has no such machine.
-pub async fn jlb(remote: &Remote, command: JlbCommand) -> anyhow::Result<()> {
+pub async fn jlb(JlbArgs { file: named, mut remote, verb }: JlbArgs) -> anyhow::Result<()> {
+    let path = named.clone().unwrap_or_else(|| FILE.into());
+    let file = match verb {
+        JlbCommand::Init { machines, serve } => return file::init(&remote, &path, &machines, &serve),
+        JlbCommand::Run { args, .. } => return machine::run(&remote, path, &args).await,
+        JlbCommand::HoldRoutes => return quorate_datapath::hold_routes().await,
+        JlbCommand::Greet { name } => return quorate_dev::greet(&name).await,
+        JlbCommand::Check | JlbCommand::Apply => Some(FleetFile::read(&path)?),
+        _ if named.is_some() || (!remote.endpoints.is_named && path.exists()) => Some(FleetFile::read(&path)?),
+        _ => None,
+    };
+    if let Some(file) = file.as_ref().filter(|file| !file.cluster.is_empty() && !remote.endpoints.is_named) {
+        remote.endpoints = remote.endpoints.others(endpoints(&file.cluster));
+    }
+    command(&remote, verb, &path, file.as_ref()).await
+}
+
+async fn command(remote: &Remote, command: JlbCommand, path: &Path, file: Option<&FleetFile>) -> anyhow::Result<()> {
+    let listed = file.filter(|file| file.cluster.is_empty());
+    let authority = listed.map_or(Authority::Cluster(remote), Authority::Machines);
     match command {
-        JlbCommand::Status => status::status(remote, &requests::status(remote).await?),
-        JlbCommand::Flow { client } => status::flow(remote, &requests::way(remote, client).await?),
+        JlbCommand::Check => {
+            let services = Vec::from_iter(file.iter().flat_map(|file| file.services.keys().cloned()));
+            let said = format!("{} is valid, with the services: {}", path.display(), services.join(", "));
+            remote.output.say(&serde_json::json!({ "services": services }), said)
+        }
+        JlbCommand::Apply if listed.is_some() && !remote.endpoints.is_named => {
+            bail!("{} names no cluster: copy it to each machine, which follows it at once", path.display())
+        }
+        JlbCommand::Apply => file::apply(remote, file.expect("this command reads it")).await,
+        JlbCommand::RotateSecret if listed.is_some() => {
+            bail!(
+                "the secret is in the file: add the new one as `other_secret` on all machines, swap the two, and remove the old one"
+            )
+        }
+        JlbCommand::Status => status::status(remote, &authority.status().await?),
+        JlbCommand::Flow { client } => status::flow(remote, &authority.way(client).await?),
         JlbCommand::Drain { host, deadline } => {
             let deadline_ms = deadline.map(|within| clock::wall_ms().saturating_add(within.as_millis() as u64));
-            let changed = requests::change(remote, Change::Drain { deadline_ms }, host).await?;
+            let changed = authority.change(Change::Drain { deadline_ms }, host).await?;
             let end = match deadline {
                 Some(within) => format!(", and ends those that it still has in {}", duration::format(within)),
                 None => "; it is idle when `quorate jlb status` shows 0 flows".to_owned(),
@@ -117,35 +205,37 @@ pub async fn jlb(remote: &Remote, command: JlbCommand) -> anyhow::Result<()> {
             remote.output.say(&changed, format!("{host} gets no new flows{end}"))
         }
         JlbCommand::Set { host, reset: true, .. } => {
-            let changed = requests::change(remote, Change::Reset, host).await?;
+            let changed = authority.change(Change::Reset, host).await?;
             remote.output.say(&changed, format!("{host} goes by its flags"))
         }
         JlbCommand::Set { host, weight, limit, serve, .. } => {
             let services = (!serve.is_empty()).then(|| change::services(&serve.join(","))).transpose();
             let settings = HostSettings { weight, limit, services: services.map_err(anyhow::Error::msg)? };
-            let changed = requests::change(remote, Change::Set(settings), host).await?;
+            let changed = authority.change(Change::Set(settings), host).await?;
             remote
                 .output
                 .say(&changed, format!("{host} goes by these settings, until `quorate jlb set {host} --reset`"))
         }
         JlbCommand::RotateSecret => secret::rotate(remote).await,
-        JlbCommand::HoldRoutes => quorate_datapath::hold_routes().await,
         JlbCommand::Undrain { host } => {
-            let changed = requests::change(remote, Change::Undrain, host).await?;
+            let changed = authority.change(Change::Undrain, host).await?;
             remote.output.say(&changed, format!("{host} gets new flows"))
         }
         JlbCommand::Remove { machine } => {
-            let changed = requests::change(remote, Change::Remove, machine).await?;
+            let changed = authority.change(Change::Remove, machine).await?;
             let said =
                 format!("removed {machine}. If it still runs, it joins again, and a host is then no longer drained");
             remote.output.say(&changed, said)
         }
         JlbCommand::Clean { address, pins } => {
-            let address = address.map_or_else(default_address, Ok)?;
+            let listed = file.map(machine::listed_address).transpose()?.flatten();
+            let address = address.or(listed).map_or_else(default_address, Ok)?;
             quorate_datapath::clean(address, &pins)?;
             let done = "has no programs, flows or routes of JLB now; the kernel's settings stay as they are";
             remote.output.say(&serde_json::json!({ "cleaned": address }), format!("{address} {done}"))
         }
-        JlbCommand::Greet { name } => quorate_dev::greet(&name).await,
+        JlbCommand::Init { .. } | JlbCommand::Run { .. } | JlbCommand::HoldRoutes | JlbCommand::Greet { .. } => {
+            unreachable!("`jlb` has run these")
+        }
     }
 }

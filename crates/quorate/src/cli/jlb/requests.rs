@@ -1,15 +1,15 @@
-//! The requests of `quorate jlb`, which go to `/v1/jlb`.
+//! The requests of `quorate jlb`, which go to `/v1/jlb` if the fleet has a cluster.
 //!
 //! A firewall may keep the nodes from the machines. The command then reads the fleet's key, and asks the machines from here.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 
 use anyhow::{Context, ensure};
 use http::Method;
 use quorate_client::api::encoded;
 use quorate_cluster_client::Repeat;
 use quorate_command_line::Remote;
-use quorate_fleet::FleetStore;
+use quorate_fleet::{FleetFile, FleetStore};
 use quorate_fleet_catalog::change::{Change, Changed};
 use quorate_fleet_catalog::inquiry::{INQUIRY_TIMEOUT, ask_all};
 use quorate_fleet_catalog::status::{Status, Way};
@@ -17,6 +17,38 @@ use quorate_fleet_catalog::stored::{HostSettings, StoredFleet};
 use quorate_fleet_catalog::{NO_FLEET, PATH};
 use quorate_runtime::clock;
 use serde::de::DeserializeOwned;
+
+use super::listed;
+
+/// Who knows the fleet.
+pub(super) enum Authority<'a> {
+    Cluster(&'a Remote),
+    /// The machines of a file without a cluster.
+    Machines(&'a FleetFile),
+}
+
+impl Authority<'_> {
+    pub async fn status(&self) -> anyhow::Result<Status> {
+        match self {
+            Self::Cluster(remote) => status(remote).await,
+            Self::Machines(file) => listed::status(file).await,
+        }
+    }
+
+    pub async fn way(&self, client: SocketAddr) -> anyhow::Result<Way> {
+        match self {
+            Self::Cluster(remote) => way(remote, client).await,
+            Self::Machines(file) => Ok(listed::way(file, client).await),
+        }
+    }
+
+    pub async fn change(&self, wanted: Change, address: IpAddr) -> anyhow::Result<Changed> {
+        match self {
+            Self::Cluster(remote) => change(remote, wanted, address).await,
+            Self::Machines(file) => listed::change(file, wanted, address).await,
+        }
+    }
+}
 
 pub(super) async fn status(remote: &Remote) -> anyhow::Result<Status> {
     let status: Status = inquire(remote, PATH).await?;
@@ -28,7 +60,7 @@ pub(super) async fn status(remote: &Remote) -> anyhow::Result<Status> {
     Ok(Status::of(&fleet, ask_all(&fleet, None).await))
 }
 
-pub(super) async fn way(remote: &Remote, client: SocketAddr) -> anyhow::Result<Way> {
+async fn way(remote: &Remote, client: SocketAddr) -> anyhow::Result<Way> {
     let path = format!("{PATH}/flows/{}", encoded(&client.to_string()));
     let way: Way = inquire(remote, &path).await?;
     if way.answered > 0 {
@@ -38,7 +70,7 @@ pub(super) async fn way(remote: &Remote, client: SocketAddr) -> anyhow::Result<W
     Ok(Way::of(client, ask_all(&fleet, Some(client)).await))
 }
 
-pub(super) async fn change(remote: &Remote, change: Change, address: Ipv4Addr) -> anyhow::Result<Changed> {
+async fn change(remote: &Remote, change: Change, address: IpAddr) -> anyhow::Result<Changed> {
     let (method, path) = match &change {
         Change::Drain { deadline_ms } => {
             let within = deadline_ms.map(|at_ms| format!("?deadline={}ms", at_ms.saturating_sub(clock::wall_ms())));

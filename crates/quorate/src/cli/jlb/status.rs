@@ -41,15 +41,24 @@ fn machine_table(rows: &[MachineRow]) -> Vec<Line> {
 
 fn service_table(services: &[ServiceRow]) -> Vec<Line> {
     let numbers = ["hosts for new flows", "fit", "announced by", "probe", "packets in", "bytes in"].map(right);
-    let mut table = Table::new(&[&[left("service")][..], &numbers].concat());
-    for ServiceRow { service, hosts, fit_hosts, announced_by, probe, traffic } in services {
+    let is_named = services.iter().any(|row| row.name.is_some() || !row.held_by.is_empty());
+    let names = ["held by", "name"].map(left).into_iter().filter(|_| is_named);
+    let mut table = Table::new(&Vec::from_iter([left("service")].into_iter().chain(numbers).chain(names)));
+    for ServiceRow { service, name, hosts, fit_hosts, announced_by, held_by, probe, traffic } in services {
         let fit = fit_hosts.map(|count| count.to_string()).unwrap_or_default();
         let probe = match probe {
             None => String::new(),
             Some(Probe { error: Some(_), .. }) => "failed".to_owned(),
             Some(Probe { took_us, .. }) => format!("{:.1} ms", *took_us as f64 / 1e3),
         };
-        table.row(&[service, hosts, &fit, announced_by, &probe, &traffic.packets, &traffic.bytes]);
+        let counts = [traffic.packets.to_string(), traffic.bytes.to_string()];
+        let mut cells = vec![service.clone(), hosts.to_string(), fit, announced_by.to_string(), probe];
+        cells.extend(counts);
+        if is_named {
+            cells.push(Vec::from_iter(held_by.iter().map(ToString::to_string)).join(","));
+            cells.push(name.clone().unwrap_or_default());
+        }
+        table.row_of(cells);
     }
     table.lines()
 }

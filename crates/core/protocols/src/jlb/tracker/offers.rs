@@ -60,7 +60,7 @@ impl<D: FlowDirectory> Tracker<D> {
 
     fn next_offer(&mut self, flow: Flow, offers: Offers, cx: &mut Context<'_, Self>) {
         let Some(fleet) = &self.fleet else { return };
-        let hosts = self.host_loads.usable(fleet.hosts_of(&flow.service), &flow.service);
+        let hosts = self.host_loads.usable(&self.host_loads.takers(fleet, &flow.service), &flow.service);
         let avoids_all = hosts.iter().all(|host| self.avoided.contains(host));
         let next = match fleet.affinity(&flow.service) {
             // A client moves if its host has no room. One that is only late keeps it.
