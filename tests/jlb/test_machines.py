@@ -83,6 +83,7 @@ def test_a_machine_has_its_address_on_lo_and_jumbo_frames(lab):
     lab.route(machines[0])
     try:
         until("all are up", lambda: [it["state"] for it in json.loads(lab.attempt("jlb status --output json").stdout or '{"machines": []}')["machines"]] == ["up"] * 4)
+        until("the host uses the egress", lambda: echoes(connect(lab)[0]) or lab.reports()[own[2]]["xdp_packets"])
         for family in FAMILIES:
             connection, _ = connect(lab, family)
             echoes(connection, 3_000_000)

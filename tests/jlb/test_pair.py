@@ -10,8 +10,8 @@ import pytest
 
 from .conftest import lab_or_skip
 from .echo import IP_FREEBIND, answer_to, echoes, serve_tcp
-from .network import CLIENT, PATHS, Machine, in_background, shell, until
-from .switch import LOCAL, LOCAL6, WEB, FileFleet, connect, firewall, hosts_of, plug
+from .network import CLIENT, CLUSTER, PATHS, Machine, in_background, shell, until
+from .switch import LOCAL, LOCAL6, ROUTER, WEB, FileFleet, connect, firewall, hosts_of, plug
 
 
 @pytest.fixture
@@ -170,6 +170,63 @@ def test_servers_in_containers_share_the_flows(lab, path):
         echoes(connect(lab.client, address, 81)[0], 100_000)
 
 
+def test_the_address_of_the_router_is_refused_and_one_that_leaves_the_file_is_free_again(lab):
+    fleet, neighbour = FileFleet(lab), plug(lab)
+    serve_tcp(neighbour)
+    fleet.write(f'{WEB}[services.slip]\nserve = ["{ROUTER}:80", "{neighbour.address}:80"]')
+    fleet.has_problem(f"cannot serve {ROUTER}: it is the address of a router")
+    assert all(f" {ROUTER}/" not in machine.shell("ip address show dev quorate0") for machine in fleet.machines)
+    fleet.spreads_over(*fleet.machines)
+    fleet.write()
+    for machine in fleet.machines:
+        until("its route is gone", lambda machine=machine: " dev eth0 " in machine.shell(f"ip route get {neighbour.address}"))
+        assert connect(machine, neighbour.address)[1] == neighbour.number
+
+
+def test_a_machine_that_has_been_stopped_is_a_client_like_any_other(lab):
+    fleet = FileFleet(lab, flags="--path generic-xdp")
+    stopped, other = fleet.machines
+    assert stopped.stop() == 0
+    assert hosts_of(stopped, 5) == hosts_of(stopped, 5, LOCAL6) == {other.number}
+
+
+def test_the_fleet_moves_only_when_all_reach_the_cluster_and_then_a_machine_may_change_its_roles(lab):
+    fleet = FileFleet(lab)
+    first, second = fleet.machines
+    second.shell(f"ip route add prohibit {CLUSTER}")
+    fleet.write(head=f'cluster = ["{CLUSTER}:2379"]')
+    for machine in fleet.machines:
+        fleet.has_problem(f"{machine.address} has not moved into its cluster")
+    fleet.spreads_over(first, second)
+    second.shell(f"ip route delete prohibit {CLUSTER}")
+    for machine in fleet.machines:
+        machine.says("has moved into the cluster")
+    kept = connections_to(lab.client, second)
+    first.kill()
+    first.role, first.flags = "ingress", "--also tracker --path user-space"
+    lab.start(first)
+    fleet.wait("it is an ingress", lambda: fleet.status()["machines"][0]["roles"] == ["ingress", "tracker"] and fleet.holders() == [first])
+    fleet.spreads_over(second)
+    for connection in kept:
+        echoes(connection)
+    assert fleet.report(first)["faults"] == []
+
+
+def test_a_rule_for_local_addresses_that_an_operator_has_moved_stays_where_it_is(lab):
+    fleet = FileFleet(lab, count=1)
+    [machine] = fleet.machines
+    machine.kill()
+    clean = f"{lab.binary} jlb clean --file {fleet.file} --pins {lab.home}/pins"
+    machine.shell(f"{clean}; ip rule add preference 100 lookup local; ip rule delete preference 0")
+    before = machine.shell("ip rule list")
+    fleet.start(machine)
+    fleet.settle()
+    assert hosts_of(machine, 3) == hosts_of(lab.client, 3) == {machine.number}
+    assert machine.shell("ip rule list").count("lookup local") == 1
+    machine.kill()
+    assert machine.shell(f"{clean} >&2; ip rule list") == before
+
+
 def test_the_holder_answers_a_ping(lab):
     FileFleet(lab)
     with lab.client.socket(kind=socket.SOCK_RAW, protocol=socket.IPPROTO_ICMP) as own:
@@ -248,7 +305,12 @@ def test_a_service_that_requires_its_check_has_only_the_primary(lab):
             connect(lab.client, port=5432)
     fleet.spreads_over(first, second)
     serve_tcp(second, 8008)
-    fleet.wait("one host is fit", lambda: fleet.report(second)["unfit"] == {})
+
+    def is_served():
+        with contextlib.suppress(ConnectionRefusedError):
+            return hosts_of(lab.client, port=5432)
+
+    fleet.wait("flows open again", is_served)
     assert hosts_of(lab.client, port=5432) == {second.number}
 
 
@@ -324,3 +386,14 @@ def test_clean_leaves_the_rules_that_the_kernel_began_with(lab):
     rules = "ip -4 rule list; ip -6 rule list; ip link show quorate0 || true"
     assert machine.shell(rules) == untouched.shell(rules)
     assert shell(f"ls {lab.home}/pins | grep quorate || true") == ""
+
+
+def test_a_host_finds_its_limit_unless_a_host_has_been_given_one(lab):
+    fleet = FileFleet(lab)
+    first, second = fleet.machines
+    kept = [connect(lab.client) for _ in range(40)]
+    assert 15 <= sum(number == first.number for _, number in kept) <= 25
+    fleet.wait("it is a quarter above the mean", lambda: fleet.report(first)["found_limit"] in range(25, 34))
+    fleet.jlb(f"set {second.address} --limit 0")
+    fleet.wait("the other host has none", lambda: fleet.report(first)["found_limit"] is None)
+    fleet.spreads_over(first)

@@ -1,10 +1,12 @@
 """Firewalls and MTUs between the card and the server: the fleet works in spite of them, or gives up the machine and names the cause."""
 
+import time
+
 import pytest
 
 from .conftest import lab_or_skip
 from .echo import echoes, listen, serve_tcp
-from .network import SERVICE, SERVICE6, shell, until
+from .network import CLIENT, SERVICE, SERVICE6, shell, until
 from .switch import LOCAL, LOCAL6, FileFleet, connect, firewall, hosts_of
 
 #: As Docker and ufw have it.
@@ -91,6 +93,37 @@ def test_the_machines_follow_the_mtu_of_their_cards(lab, path):
         until("packets shrink", lambda machine=machine: "mtu 1360" in machine.shell("ip link show quorate0"))
     for address in (LOCAL, LOCAL6):
         all_carry_data(fleet, address)
+
+
+def test_a_firewall_that_admits_only_the_clients_costs_no_host_its_flows(lab):
+    fleet = FileFleet(lab, services=f'[services.db]\nserve = ["{LOCAL}:81"]\ncheck = "tcp://127.0.0.1:80"\nrequire_check = true', is_served=False)
+    wall = ("input", f"tcp dport 81 ip saddr != {CLIENT} drop")
+    with firewall(fleet.machines[0], *wall), firewall(fleet.machines[1], *wall):
+        for machine in fleet.machines:
+            serve_tcp(machine, 81)
+        for machine in fleet.machines:
+            fleet.has_problem(f"{machine.address} has failed the probe of {LOCAL}:81")
+        time.sleep(3)  # for a second failure
+        kept = [connect(lab.client, port=81) for _ in range(30)]
+        assert {number for _, number in kept} == {machine.number for machine in fleet.machines}
+        fleet.wait("both are fit, and say nothing of the probe", lambda: not any(fleet.report(it)["unfit"] or fleet.report(it)["faults"] for it in fleet.machines))
+
+
+def test_the_address_leaves_a_holder_whose_card_towards_the_clients_is_dead(lab):
+    address = "10.91.1.100"
+    fleet = FileFleet(lab, services=f'[services.web]\nserve = ["{address}:80"]', flags="--path user-space --probe-every 1s", is_served=False)
+    shell("ip link add front up type bridge; ip address add 10.91.1.1/24 dev front")
+    for machine in fleet.machines:
+        shell(f"ip link add front-{machine.number} up master front type veth peer name eth1 netns {machine.holder.pid}")
+        machine.shell(f"ip address add 10.91.1.{machine.number}/24 dev eth1; ip link set eth1 up")
+    fleet.settle()
+    fleet.wait("no problem is left", lambda: fleet.status()["problems"] == [])
+    [holder] = fleet.holders(address)
+    shell(f"ip link set front-{holder.number} nomaster")
+    fleet.has_problem("has failed the probe of its entry at 10.91.1.")
+    assert hosts_of(lab.client, address=address)
+    shell(f"ip link set front-{holder.number} master front")
+    fleet.wait("it holds the address alone again", lambda: fleet.holders(address) == [holder])
 
 
 def test_a_server_sees_a_probe_as_a_connection_without_a_byte(lab):

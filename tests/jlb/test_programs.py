@@ -37,7 +37,7 @@ def bpf(command, attributes):
 
 
 def run_program(machine, packet):
-    """The verdict, and the packet that comes out."""
+    """The verdict, the packet that comes out, and whether it is tagged for TC to deliver."""
     [link] = json.loads(machine.shell("ip -json link show eth0"))
     program, _ = bpf(PROG_GET_FD_BY_ID, struct.pack("I", link["xdp"]["prog"]["id"]))
     frame = bytes(12) + ether_type(packet) + packet
@@ -48,7 +48,7 @@ def run_program(machine, packet):
         _, verdict, _, length = struct.unpack_from("4I", bpf(PROG_TEST_RUN, struct.pack("4I2Q4IQ", *fields))[1])
     os.close(program)
     assert out[12:14] == ether_type(out[14:length])
-    return verdict, out[14:length]
+    return verdict, out[14:length], out[6:10] == b"\xff" * 4
 
 
 def ether_type(packet):
@@ -85,7 +85,10 @@ def varint(number):
 
 
 class Twin:
-    """An ingress, a host and an egress of one path, with a known connection and a known UDP flow of each family."""
+    """An ingress, a host and an egress of one path, with a known connection and a known UDP flow of each family.
+
+    A further machine has all roles but the tracker's. It has flows of its own, and knows the UDP flows of the host.
+    """
 
     def __init__(self, lab, path, port):
         self.lab, self.port = lab, port
@@ -96,6 +99,9 @@ class Twin:
         self.egress = lab.add("egress", flags)
         serve_tcp(self.host, port)
         serve_udp(self.host, port)
+        self.whole = lab.add("host-agent", f"{flags} --also ingress --probe-every 0s --udp-idle 10m --serve {services.replace(f':{port}', f':{port + 2}')}")
+        serve_tcp(self.whole, port + 2)
+        serve_udp(self.whole, port + 2)
 
     def open_flows(self, tracker):
         self.tracker, self.secret = tracker, self.lab.cluster[0].do("GET /v1/kv/quorate/jlb/fleet").json()["secret"].encode()
@@ -105,6 +111,16 @@ class Twin:
         for family in FAMILIES:
             host_of(self.sockets[family, UDP])
             self.egress.shell(f"ip neighbour replace {self.router(family)} dev eth0 lladdr {self.router_mac()}")
+        self.lab.route(self.whole)
+        self.own = {(family, TCP): connect(self.lab, family, self.port + 2)[0] for family in FAMILIES}
+        self.own.update({(family, UDP): datagrams(self.lab, family, self.port + 2) for family in FAMILIES})
+        for family in FAMILIES:
+            host_of(self.own[family, UDP])
+            host_of(self.sockets[family, UDP])
+
+    def own_ends(self, family, protocol):
+        """The client and the service of a flow at the machine with all roles."""
+        return self.own[family, protocol].getsockname()[:2], (FAMILIES[family][0], self.port + 2)
 
     def router(self, family):
         return f"10.90.{self.egress.number}.1" if family == socket.AF_INET else f"2001:db8:{self.egress.number}::1"
@@ -140,23 +156,31 @@ class Row(NamedTuple):
     verdict: int
     #: Whether a packet that leaves the machine, or reaches its sockets, is the right one. Or the reason for which the packet is dropped.
     outcome: Callable[[bytes], bool] | str
+    #: Whether XDP passes it on to a socket, and not to the process.
+    is_delivered: bool = False
 
 
 def is_same(packet):
     return lambda out: without_hops(out) == without_hops(packet)
 
 
-def forwarded(twin, packet):
+def forwarded(twin, packet, ingress=None):
+    ingress = ingress or twin.ingress
+
     def is_wrapped(out):
-        addresses = socket.inet_aton(twin.ingress.address) + socket.inet_aton(twin.host.address)
+        addresses = socket.inet_aton(ingress.address) + socket.inet_aton(twin.host.address)
         is_outer = out[12:20] == addresses and out[22:26] == struct.pack("!HH", 6080, len(out) - 20) and checksum(out[:20]) == bytes(2)
         return is_outer and out[28:40] == twin.gue("request", packet)[:12] and is_same(packet)(out[40:])
 
-    return Row(twin.ingress, packet, TX, is_wrapped)
+    return Row(ingress, packet, TX, is_wrapped)
 
 
 def unwrapped(twin, machine, purpose, packet, verdict):
-    return Row(machine, twin.to(machine, twin.gue(purpose, packet)), verdict, is_same(packet))
+    return Row(machine, twin.to(machine, twin.gue(purpose, packet)), verdict, is_same(packet), verdict == PASS)
+
+
+def kept(twin, packet, *, is_delivered=True):
+    return Row(twin.whole, packet, PASS, is_same(packet), is_delivered)
 
 
 def stranger(family):
@@ -188,6 +212,13 @@ OF_EACH_FAMILY = {
     "a request of an open flow": lambda it, family: unwrapped(it, it.host, "request", datagram(*it.ends(family, UDP), b"in"), PASS),
     "a request of no open flow": lambda it, family: Row(it.host, it.to(it.host, it.gue("request", segment(stranger(family), it.ends(family, TCP)[1], ACK))), PASS, lambda out: out[48:49] == b"\x0d"),
     "a reply": lambda it, family: unwrapped(it, it.egress, "reply", datagram(*reversed(it.ends(family, UDP)), b"out"), TX),
+    "all roles: a segment of an own flow": lambda it, family: kept(it, segment(*it.own_ends(family, TCP), ACK, b"data")),
+    "all roles: a datagram of an own flow": lambda it, family: kept(it, datagram(*it.own_ends(family, UDP), b"own")),
+    "all roles: a SYN of an own flow": lambda it, family: kept(it, segment(*it.own_ends(family, TCP), SYN), is_delivered=False),
+    "all roles: a datagram of another host's flow": lambda it, family: forwarded(it, datagram(*it.ends(family, UDP), b"far"), it.whole),
+    "all roles: a segment of no flow": lambda it, family: Row(it.whole, segment(stranger(family), it.own_ends(family, TCP)[1], ACK), PASS, "no_flow"),
+    "all roles: a request of an own flow": lambda it, family: unwrapped(it, it.whole, "request", datagram(*it.own_ends(family, UDP), b"in"), PASS),
+    "all roles: a request of another host's flow": lambda it, family: Row(it.whole, it.to(it.whole, it.gue("request", datagram(*it.ends(family, UDP), b"in"))), PASS, lambda out: out[48:49] == b"\x0d"),
 }
 OTHERS = {
     "GUE from a stranger": lambda it, _: Row(it.host, it.to(it.host, bytes(40), it.lab.client), DROP, "unknown_sender"),
@@ -212,16 +243,17 @@ def twins(lab):
 
 @pytest.mark.parametrize(("row", "family"), TABLE)
 def test_xdp_does_what_the_table_says(twins, row, family):
-    machine, packet, verdict, outcome = row(twins[0], family)
-    seen, out = run_program(machine, packet)
+    machine, packet, verdict, outcome, is_delivered = row(twins[0], family)
+    seen, out, is_tagged = run_program(machine, packet)
     assert seen == verdict
-    is_left_to_user_space = verdict == PASS and row is not OF_EACH_FAMILY["a request of an open flow"]
+    assert is_tagged == (is_delivered and (machine is twins[0].whole or family == socket.AF_INET6))
+    is_left_to_user_space = verdict == PASS and not is_delivered
     assert out == packet if verdict == DROP or is_left_to_user_space else outcome(out), out.hex()
 
 
 @pytest.mark.parametrize(("row", "family"), TABLE)
 def test_user_space_does_what_the_table_says(lab, twins, row, family):
-    machine, packet, _, outcome = row(twins[1], family)
+    machine, packet, _, outcome, _ = row(twins[1], family)
     mac = bytes.fromhex(json.loads(machine.shell("ip -json link show eth0"))[0]["address"].replace(":", ""))
     before = isinstance(outcome, str) and lab.reports()[machine.address]["dropped"].get(outcome, 0)
     with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM) as cable, machine.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(3)) as tap:

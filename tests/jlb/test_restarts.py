@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import signal
 
 import pytest
@@ -24,7 +25,8 @@ def test_a_host_that_restarts_out_of_the_clusters_reach_is_removed_when_the_flee
     lab.start(host).says("the deputy has")
     fleet.spreads_over(other, host)
     lab.quorate(f"jlb set {other.address} --weight 90")
-    until("it is removed", lambda: "has not reached the cluster" in lab.attempt("events --kind jlb").stdout)
+    removal = until("it is removed", lambda: re.search(r"has not reached the cluster in ([\d.]+)s", lab.attempt("events --kind jlb").stdout))
+    assert float(removal[1]) < 10, "new flows wait for it, so it gets no grace"
     fleet.spreads_over(other)
     host.shell(f"ip route delete prohibit {CLUSTER}")
     fleet.spreads_over(other, host)

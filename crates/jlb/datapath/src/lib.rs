@@ -37,7 +37,7 @@ use std::time::Duration;
 
 pub use health::Check;
 pub use liveness::{Evidence, Suspicion, watch_machines};
-pub use machine::{Handle, Observers, Origin, Plan, start};
+pub use machine::{Handle, Observers, Origin, Plan, Standing, start};
 pub use network::{default_address, hold_routes, own_addresses};
 use quorate_fleet_catalog::PORT;
 use quorate_protocols::gossip::Roles;

@@ -16,7 +16,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use anyhow::Context;
 use futures_util::{StreamExt as _, stream};
 use quorate_runtime::interference;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -85,15 +84,13 @@ pub async fn ask_all(fleet: &StoredFleet, client: Option<SocketAddr>) -> Answers
     Answers(stream::iter(asked).buffer_unordered(ASKED_MAX).collect().await)
 }
 
-/// Asks a machine without a cluster for its fleet.
+/// Asks a machine for its fleet. `None` if it runs with a cluster.
 ///
 /// # Errors
-/// When it does not answer, has another secret, or has a cluster.
-pub async fn ask_for_fleet(secret: &Secret, machine: IpAddr) -> anyhow::Result<StoredFleet> {
+/// When it does not answer, or has another secret.
+pub async fn ask_for_fleet(secret: &Secret, machine: IpAddr) -> anyhow::Result<Option<StoredFleet>> {
     let answer = ask_one(machine, format!("{} {}\n", report::token(secret, machine), report::FLEET)).await?;
-    let mut fleet = StoredFleet::read(&answer).ok().context("it runs with a cluster")?;
-    fleet.secret = secret.clone();
-    Ok(fleet)
+    Ok(StoredFleet::read(&answer).ok())
 }
 
 /// Has a machine without a cluster carry out an order.

@@ -189,13 +189,16 @@ fn problems(fleet: &Fleet, machines: &[MachineRow]) -> Vec<String> {
             problems.push(format!("cannot ask {address} on its TCP port {PORT}: {error}. {advice}"));
         }
     }
+    let down = machines.iter().filter(|row| row.error.is_some() && row.process.roles.is_empty());
+    let down = Vec::from_iter(down.map(|row| row.address));
     for MachineRow { address, report, .. } in machines {
-        problems.extend(report.iter().flat_map(|report| problems_of(*address, report)));
+        problems.extend(report.iter().flat_map(|report| problems_of(*address, report, &down)));
     }
     problems
 }
 
-fn problems_of(machine: IpAddr, report: &Report) -> Vec<String> {
+/// The machines of a file that are `down` have a problem of their own.
+fn problems_of(machine: IpAddr, report: &Report, down: &[IpAddr]) -> Vec<String> {
     let mut problems = Vec::from_iter(report.faults.iter().map(|fault| format!("{machine} {fault}")));
     for (why, services) in grouped(report.unfit.iter().map(|(service, reason)| (explained(reason), service))) {
         problems.push(format!("{machine} wants no new flows of {services}: {why}"));
@@ -205,7 +208,7 @@ fn problems_of(machine: IpAddr, report: &Report) -> Vec<String> {
         problems.push(format!("the probe of {services} through {machine} has failed: {why}"));
     }
     let detours = report.detours.iter().map(|(peer, relay)| format!("{peer} only through {relay}"));
-    let silent = report.silent.iter().map(|peer| format!("{peer} on no way"));
+    let silent = report.silent.iter().filter(|peer| !down.contains(peer)).map(|peer| format!("{peer} on no way"));
     let broken = Vec::from_iter(detours.chain(silent));
     if !broken.is_empty() {
         problems.push(format!("{machine} reaches {}: check the way for UDP {PORT}", listed(&broken)));

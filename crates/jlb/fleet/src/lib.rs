@@ -98,12 +98,15 @@ pub fn run_file<'a>(
         } else {
             let (cluster, mut first) = ((source.connect)(&file.cluster), file.fleet());
             first.machines.clear();
-            let could_wait = file.fits_roster() && file.machines.contains(&address);
-            if !could_wait || start::has_moved(&mut FleetStore::new(&cluster), &disk, &first).await {
+            if !file.fits_roster() || start::has_moved(&mut FleetStore::new(&cluster), &disk, &first).await {
                 return Box::pin(run_with_cluster(&cluster, first, settings, options)).await;
             }
         }
-        ensure!(file.machines.contains(&address), "{} does not list {address}", source.path.display());
+        ensure!(
+            file.machines.contains(&address),
+            "{} does not list {address}, and its fleet is in no cluster that answers: add the address to `machines`",
+            source.path.display()
+        );
         ensure!(options.quic_server_id.is_none(), "--quic-server-id needs a cluster");
         let listener = metrics::bind(options.metrics).await?;
         let entry = entry(settings, options);

@@ -1,7 +1,7 @@
 //! A machine whose fleet is listed in a file. It follows that file, keeps its own drain and settings on its disk, and moves into a cluster
 //! when the file names one.
 //!
-//! **The move.** The machines go on without the cluster until the files of all that run name it. Their leader then writes their fleet into
+//! **The move.** The machines go on without the cluster until the files of all that run name it, and all reach it. Their leader then writes their fleet into
 //! the cluster, and each machine follows it from there. No process restarts, and that fleet has all of them, so no flow is given up.
 
 use std::net::IpAddr;
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use quorate_cluster_client::Cluster;
-use quorate_datapath::{Handle, Plan};
+use quorate_datapath::{Handle, Plan, Standing};
 use quorate_fleet_catalog::change::Change;
 use quorate_fleet_catalog::stored::{HostSettings, StoredFleet, StoredMachine};
 use quorate_protocols::jlb::Memory;
@@ -75,13 +75,16 @@ pub(crate) struct Listed<'a> {
     entry: StoredMachine,
     folder: Option<StateFolder>,
     orders: Orders,
+    /// Whether its last look at the cluster has had an answer.
+    reaches_cluster: bool,
     fault: Option<String>,
 }
 
 impl<'a> Listed<'a> {
     pub fn new(source: FileSource<'a>, me: IpAddr, entry: StoredMachine, state: Option<&Path>) -> anyhow::Result<Self> {
         let folder = StateFolder::of("jlb", state);
-        let mut own = Self { source, me, entry, folder, orders: Orders::default(), fault: None };
+        let mut own =
+            Self { source, me, entry, folder, orders: Orders::default(), reaches_cluster: false, fault: None };
         if let Some(folder) = &own.folder {
             let path = folder.path().join(own.file_name());
             let advice =
@@ -103,7 +106,7 @@ impl<'a> Listed<'a> {
         let mut entry = self.entry.clone();
         entry.process.services = fleet.served_by(self.me, &[]).iter().map(ToString::to_string).collect();
         fleet.machines.insert(self.me, entry);
-        Plan { fleet, names_cluster: !self.source.file.cluster.is_empty(), fault: self.fault.clone() }
+        Plan { fleet, names_cluster: self.reaches_cluster, fault: self.fault.clone() }
     }
 
     /// Runs until the fleet has moved into a cluster.
@@ -124,6 +127,7 @@ impl<'a> Listed<'a> {
                 }
                 () = sleep(POLL) => {}
             }
+            self.reaches_cluster = false;
             let nodes = self.source.file.cluster.clone();
             let mut outcome = self.read_file().await.context("goes on with its last file");
             cluster = cluster.filter(|_| nodes == self.source.file.cluster);
@@ -178,12 +182,13 @@ impl<'a> Listed<'a> {
     }
 
     /// Finds this fleet in the cluster, or writes it there. Then adds what only this machine knows.
-    async fn try_to_move(&self, cluster: &Cluster, datapath: &Handle) -> anyhow::Result<Found> {
+    async fn try_to_move(&mut self, cluster: &Cluster, datapath: &Handle) -> anyhow::Result<Found> {
         let mut store = FleetStore::new(cluster);
         let stored = store.read().await?;
-        let (own, may_move) = datapath.standing().await?;
+        self.reaches_cluster = true;
+        let Standing { fleet: own, may_move } = datapath.standing().await?;
         if stored.is_none() {
-            ensure!(may_move, "it waits until the files of all machines that run name the cluster");
+            ensure!(may_move, "it waits until all machines that run have a file that names the cluster, and reach it");
             let mut first = StoredFleet::clone(&own);
             first.revision += REVISION_GAP;
             first.machines.retain(|_, machine| !machine.process.roles.is_empty());

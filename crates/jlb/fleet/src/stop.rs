@@ -7,6 +7,7 @@
 //! | a second one | stops at once | stops at once |
 //!
 //! Trackers and egresses leave the fleet, and so does a host without flows. The flows of others go on in the kernel, for the next process.
+//! A machine without a cluster always leaves, so its flows wait until the next process has claimed them.
 
 use std::time::Duration;
 
@@ -41,6 +42,7 @@ pub(crate) async fn wind_down(datapath: &Handle, patience: Duration) -> anyhow::
             tracing::warn!("--stop-timeout has passed, so the flows that are left wait for the next process");
             return passing;
         }
+        vacate(datapath).await;
         passing.and(Roles::HOST_AGENT)
     };
     tokio::select! {
@@ -54,6 +56,16 @@ async fn next([terminate, interrupt, quit]: &mut [Signal; 3]) -> SignalKind {
         _ = terminate.recv() => SignalKind::terminate(),
         _ = interrupt.recv() => SignalKind::interrupt(),
         _ = quit.recv() => SignalKind::quit(),
+    }
+}
+
+async fn vacate(datapath: &Handle) {
+    datapath.vacate().await;
+    for _ in 0..IDLE_POLLS {
+        if datapath.report().await.is_none_or(|report| !report.setting_up) {
+            return;
+        }
+        sleep(POLL).await;
     }
 }
 

@@ -10,8 +10,8 @@ use quorate_model::Service;
 use quorate_protocols::jlb::{DEPUTY, Flow, LocalMessage, Memory, Reason, ServiceAddress};
 use tokio::sync::oneshot;
 
-use super::Plan;
 use super::roles::RunningRoles;
+use super::{Plan, Standing};
 use crate::health::Sample;
 use crate::network::{Applied, Devices, Remark};
 use crate::report::{Asked, Question};
@@ -19,8 +19,7 @@ use crate::report::{Asked, Question};
 pub(crate) enum Command {
     Fleet(Arc<StoredFleet>, oneshot::Sender<()>),
     Plan(Box<Plan>),
-    /// Asks for the fleet of a machine without a cluster, and whether this machine may move it into one.
-    Standing(oneshot::Sender<(Arc<StoredFleet>, bool)>),
+    Standing(oneshot::Sender<Standing>),
     Remembered(Memory),
     /// These flows have a socket.
     Connections(Vec<Flow>),
@@ -37,6 +36,7 @@ pub(crate) enum Command {
     Probed(ServiceAddress, Probe),
     Remarked(Remark),
     Stop,
+    Vacate,
     HasConnections(oneshot::Sender<bool>),
     Report(oneshot::Sender<Report>),
     /// The answer is JSON.
@@ -53,7 +53,7 @@ impl RunningRoles {
             Command::Plan(plan) => self.on_plan(*plan),
             Command::Standing(reply) => {
                 let may_move = self.listed.as_ref().is_some_and(|listed| listed.roster.process.may_move(self.node()));
-                let _ = reply.send((Arc::clone(&self.stored), may_move)); // the process may be ending
+                let _ = reply.send(Standing { fleet: Arc::clone(&self.stored), may_move }); // the process may be ending
             }
             Command::Remarked(remark) => self.on_remarked(remark),
             Command::Remembered(memory) => {
@@ -86,6 +86,7 @@ impl RunningRoles {
                     edge.probes.insert(service, probe);
                 }
             }
+            Command::Vacate => self.kernel.leave(),
             Command::Stop => {
                 self.host.iter_mut().for_each(|host| host.is_stopping = true);
                 self.edge.iter_mut().for_each(|edge| edge.is_stopping = true);

@@ -1,8 +1,9 @@
 //! The probe of an ingress's entry: another machine sends it a datagram, which its kernel treats like a client's packet. So the datagram
 //! enters by the card, and passes the firewall's forward chain on its way to the TUN device.
 //!
-//! An ingress whose entry fails gives up its addresses of that family, but only while another ingress says that its own entry works. A
-//! firewall may refuse the probe and admit clients, and then all ingresses would give up.
+//! An ingress whose entry fails gives up the addresses that come by that entry, but only while another ingress says that its own entry works. A
+//! firewall may refuse the probe and admit clients, and then all ingresses would give up. It also ignores the bids of the others for those
+//! addresses. If its card and theirs do not share a network any more, then each holds them in its own part.
 //!
 //! Rejected: a probe to the service's address. The router chooses the ingress for it, and never one that has withdrawn its route.
 
@@ -35,7 +36,7 @@ struct Entry {
     /// What the datagram will have.
     number: u64,
     tries: u32,
-    /// The last tick in which another ingress said that its entry for this family works.
+    /// The last tick in which another ingress said that its like entry works.
     other_passed_at: Option<u64>,
 }
 
@@ -60,13 +61,18 @@ impl RunningRoles {
         }
     }
 
-    /// The machines that can send to `address`. In the other family than the fleet's, those are the hosts that answer clients of it.
+    /// The machines that can send to `address`. In the other family than the fleet's, those are the hosts that answer clients of it. On
+    /// another card, they are the ingresses.
     fn helpers(&self, address: IpAddr) -> Vec<NodeId> {
         let is_like = |other: IpAddr| other.is_ipv4() == address.is_ipv4();
+        let home = self.kernel.network.as_ref().and_then(|own| own.devices.source(self.settings.address, address));
         let mut helpers = Vec::new();
         for (node, machine) in self.fleet.machines() {
             let has_clients = self.fleet.egresses().is_empty() && machine.services.iter().any(|own| is_like(own.ip));
-            let can_send = is_like(self.settings.address) || has_clients;
+            let can_send = match home == Some(address) {
+                true => is_like(self.settings.address) || has_clients,
+                false => machine.roles.has(Roles::INGRESS),
+            };
             if can_send && self.fleet.is_current(*node) && self.links.process.is_direct(*node) {
                 helpers.push(*node);
             }
@@ -92,13 +98,19 @@ impl RunningRoles {
 
     /// Another ingress says that its entry at `address` works.
     pub(super) fn on_other_entered(&mut self, address: SocketAddr) {
-        let entries = self.edge.iter_mut().flat_map(|edge| &mut edge.entries.0);
-        for (_, entry) in entries.filter(|(own, _)| own.is_ipv4() == address.is_ipv4()) {
+        let own = self.kernel.network.as_ref().and_then(|network| network.entry_for(address.ip()));
+        if let Some(entry) = self.edge.as_mut().zip(own).and_then(|(edge, own)| edge.entries.0.get_mut(&own)) {
             entry.other_passed_at = Some(self.ticks);
         }
     }
 
-    /// The own addresses whose families this ingress should leave to others.
+    /// Whether the probe fails at the entry by which packets for `service` come.
+    pub(super) fn is_behind_failed_entry(&self, service: IpAddr) -> bool {
+        let entry_for = || self.kernel.network.as_ref()?.entry_for(service);
+        self.failed_entries().any(|(address, _)| Some(*address) == entry_for())
+    }
+
+    /// The entries whose services this ingress should leave to others.
     pub(super) fn closed_entries(&self) -> Vec<IpAddr> {
         let trusted_ticks = self.settings.probe_every.map_or(0, ticks_of).saturating_mul(TRUSTED_PERIODS);
         let has_other = |entry: &Entry| entry.other_passed_at.is_some_and(|at| self.ticks - at <= trusted_ticks);
@@ -110,8 +122,8 @@ impl RunningRoles {
         let fault = |(address, _): (&IpAddr, _)| {
             let program = if address.is_ipv4() { "iptables" } else { "ip6tables" };
             format!(
-                "has failed the probe of its entry at {address}: its kernel does not forward packets to quorate0, as behind \
-                 Docker, ufw or firewalld. Accept them in the forward chain, for example with `{program} -I FORWARD -o quorate0 -j ACCEPT`"
+                "has failed the probe of its entry at {address}: that card does not reach the other machines, or its \
+                 kernel does not forward packets to quorate0, as behind Docker, ufw or firewalld. Then accept them in the forward chain, for example with `{program} -I FORWARD -o quorate0 -j ACCEPT`"
             )
         };
         self.failed_entries().map(fault).collect()

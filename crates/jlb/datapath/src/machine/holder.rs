@@ -66,7 +66,7 @@ impl RunningRoles {
         let held: BTreeSet<_> = takeover.process.held().collect();
         for address in held.symmetric_difference(&edge.holder.noticed) {
             let (verb, because) = match (held.contains(address), edge.holder.network_of(*address)) {
-                (true, _) => ("holds", "it is the first in the line, and no other machine answers for the address"),
+                (true, _) => ("holds", "it hears no better bid, and no other machine answers for the address"),
                 (false, Some(_)) => ("has let go of", "another machine comes first"),
                 (false, None) => ("has let go of", "it cannot serve the address"),
             };

@@ -100,6 +100,7 @@ impl Host {
 
     /// A server may close its listener before the next sweep finds this connection, which must keep the route.
     pub fn on_opened(&mut self, flow: &Flow) {
+        self.probes.on_opened(&flow.service);
         if !matches!(self.unfit.get(&flow.service), Some(Reason::NotListening | Reason::Stopping | Reason::Check)) {
             self.connected.insert(flow.service);
         }
@@ -126,15 +127,17 @@ impl Host {
         (self.weight * percent as u32 / 100).max(1)
     }
 
+    /// The name of the reason for which a service is unfit.
+    pub fn name_of(&self, service: &ServiceAddress, reason: Reason) -> &'static str {
+        let is_of_server = self.verdicts.of_server(service) == Some(reason);
+        if reason == Reason::Queue && !is_of_server { "probe" } else { reason.name() }
+    }
+
+    /// To its peers, a failed probe is a server that takes no connections, which all releases know. It does not fail a required check.
     fn verdict(&self, service: ServiceAddress) -> Option<Reason> {
-        let probe = self.probes.has_failed(&self.verdicts.judged_for(service)).then_some(Reason::Silent);
+        let probe = self.probes.has_failed(&self.verdicts.judged_for(service)).then_some(Reason::Queue);
         self.verdicts.of_server(&service).max(probe).max(self.is_stopping.then_some(Reason::Stopping))
     }
-}
-
-/// The name of a reason that a host has found by itself. Its peers hear of a failed probe as silence, which all releases know.
-pub(super) fn name_of(reason: Reason) -> &'static str {
-    if reason == Reason::Silent { "probe" } else { reason.name() }
 }
 
 /// The egresses as XDP has them. `is_detour` says which of them only user space reaches.
@@ -331,7 +334,7 @@ impl RunningRoles {
         let (kind, wish, because) = match gravest {
             None => (Kind::JlbFit, "new flows again".to_owned(), "its servers are fit"),
             Some((service, reason)) => {
-                (Kind::JlbUnfit, format!("no new flows of {service}"), explained(name_of(*reason)))
+                (Kind::JlbUnfit, format!("no new flows of {service}"), explained(host.name_of(service, *reason)))
             }
         };
         self.observers.notice(me, kind, format!("the host {me} of JLB wants {wish}"), because);

@@ -7,9 +7,13 @@
 //! | `Filling` | a packet of full size, with bytes from before the stream  | any; the kernel drops the bytes |
 //! | `Closing` | the end of the handshake, with a FIN                      | an acknowledgment of it  |
 //!
-//! The server sees a connection that ends without a byte. Each probe takes the next ingress. After two failures in a row the host is unfit.
+//! The server sees a connection that ends without a byte. Each probe takes the next ingress, and after two failures through the same one
+//! the host is unfit.
+//!
+//! A firewall may admit only the clients' networks, and refuse the knocker. So while no probe has ever had an answer, the clients decide:
+//! the host is unfit only after some flows have come and none has become a connection, and it lets clients try again from time to time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use etherparse::{IpSlice, TcpHeaderSlice};
 use quorate_model::NodeId;
@@ -26,6 +30,11 @@ const REPEAT_TICKS: u64 = 3;
 const PATIENCE_TICKS: u64 = 12;
 /// How long a new service waits for its first probe, and one that has failed for the next.
 const PAUSE_TICKS: u64 = 1000 / TICK.as_millis() as u64;
+/// After so many failures through one ingress, the host is unfit.
+const FAILURES_MAX: u32 = 2;
+/// So many flows may come in vain while no probe has had an answer, once in so many ticks.
+const TRIAL_FLOWS_MAX: u32 = 5;
+const TRIAL_TICKS: u64 = 300;
 /// How many probes run at a time.
 const RUNNING_MAX: usize = 32;
 /// The ports of probes. Knocks have those above.
@@ -44,9 +53,10 @@ struct History {
     /// The tick of the next probe.
     due: u64,
     running: Option<Probe>,
-    /// Through which ingresses the last probe has failed, and in which step.
-    failed: BTreeMap<NodeId, Step>,
-    failures_in_a_row: u32,
+    /// Through which ingresses the last probes have failed, in which step, and how many of them.
+    failed: BTreeMap<NodeId, (Step, u32)>,
+    /// The flows that have come in this trial.
+    trial_flows: u32,
     has_had_answer: bool,
     has_had_client: bool,
     turn: usize,
@@ -72,7 +82,11 @@ enum Step {
 }
 
 impl History {
-    /// A firewall may admit only some networks, and so refuse the knocker while clients get through.
+    fn due_at(due: u64) -> Self {
+        Self { due, ..Self::default() }
+    }
+
+    /// Whether the firewall is known to refuse only the knocker.
     fn is_void(&self) -> bool {
         self.has_had_client && !self.has_had_answer
     }
@@ -81,7 +95,17 @@ impl History {
 impl HostProbes {
     /// Whether clients do not reach this service.
     pub fn has_failed(&self, service: &ServiceAddress) -> bool {
-        self.services.get(service).is_some_and(|history| history.failures_in_a_row >= 2 && !history.is_void())
+        self.services.get(service).is_some_and(|history| {
+            let counts = history.has_had_answer || (!history.has_had_client && history.trial_flows >= TRIAL_FLOWS_MAX);
+            counts && history.failed.values().any(|(_, failures)| *failures >= FAILURES_MAX)
+        })
+    }
+
+    /// A flow has come.
+    pub fn on_opened(&mut self, service: &ServiceAddress) {
+        if let Some(history) = self.services.get_mut(service) {
+            history.trial_flows = history.trial_flows.saturating_add(1);
+        }
     }
 
     /// A client has completed a handshake.
@@ -120,17 +144,20 @@ impl Probe {
 
 impl RunningRoles {
     pub(super) fn on_tick_of_host_probes(&mut self) {
-        let (Some(host), Some(every)) = (&mut self.host, self.settings.probe_every) else { return };
-        // A probe would tell nothing about a server that is known to be gone or stuck.
-        let is_probed = |service: &ServiceAddress| {
-            let is_down = matches!(host.verdicts.of_server(service), Some(Reason::NotListening | Reason::Queue));
-            service.transport == Transport::Tcp && !is_down
-        };
-        let wanted = Vec::from_iter(host.verdicts.judged().filter(is_probed));
+        let Some(host) = self.host.as_mut().filter(|_| self.settings.probe_every.is_some()) else { return };
+        let wanted = BTreeSet::from_iter(host.verdicts.judged().filter(|service| service.transport == Transport::Tcp));
         let (probes, now) = (&mut host.probes, self.ticks);
-        probes.services.retain(|service, history| history.running.is_some() || wanted.binary_search(service).is_ok());
+        probes.services.retain(|service, history| history.running.is_some() || wanted.contains(service));
         for service in wanted {
-            probes.services.entry(service).or_insert_with(|| History { due: now + PAUSE_TICKS, ..History::default() });
+            let history = probes.services.entry(service).or_insert_with(|| History::due_at(now + PAUSE_TICKS));
+            // A probe would tell nothing about a server that is known to be gone or stuck.
+            if matches!(host.verdicts.of_server(&service), Some(Reason::NotListening | Reason::Queue)) {
+                history.failed.clear();
+                history.due = now + PAUSE_TICKS;
+            }
+            if now.is_multiple_of(TRIAL_TICKS) {
+                history.trial_flows = 0;
+            }
         }
         let ages = probes.services.iter().filter_map(|(service, it)| Some((*service, it.running.as_ref()?)));
         let ages = Vec::from_iter(ages.map(|(service, probe)| (service, probe.step, now - probe.since)));
@@ -138,8 +165,7 @@ impl RunningRoles {
         let due = Vec::from_iter(due.map(|(service, _)| *service).take(RUNNING_MAX.saturating_sub(ages.len())));
         for (service, step, age) in ages {
             match (step, age) {
-                (Step::Done, 2..) => self.end_probe(service, ticks_of(every)),
-                (_, PATIENCE_TICKS..) => self.end_probe(service, PAUSE_TICKS),
+                (Step::Done, 2..) | (_, PATIENCE_TICKS..) => self.end_probe(service),
                 _ if age > 0 && age.is_multiple_of(REPEAT_TICKS) => self.send_probe(service),
                 _ => {}
             }
@@ -157,11 +183,9 @@ impl RunningRoles {
         let Some(probes) = self.host.as_mut().map(|host| &mut host.probes) else { return };
         let Some(history) = probes.services.get_mut(&service) else { return };
         history.failed.retain(|ingress, _| ingresses.contains(ingress));
-        history.turn += 1;
-        let Some(&ingress) = history.turn.checked_rem(ingresses.len()).map(|at| &ingresses[at]) else {
-            history.failures_in_a_row = 0;
-            return;
-        };
+        // A first failure is tried again at once, through the same ingress.
+        history.turn += usize::from(history.failed.values().all(|(_, failures)| *failures >= FAILURES_MAX));
+        let Some(&ingress) = history.turn.checked_rem(ingresses.len()).map(|at| &ingresses[at]) else { return };
         probes.count += 1;
         let client_port = PORTS.start + (probes.count % PORTS.len()) as u16;
         let flow = Flow { client: knocker(service.ip), client_port, service };
@@ -203,18 +227,18 @@ impl RunningRoles {
         }
     }
 
-    fn end_probe(&mut self, service: ServiceAddress, pause_ticks: u64) {
+    fn end_probe(&mut self, service: ServiceAddress) {
         let me = self.node();
         let Some(history) = self.host.as_mut().and_then(|host| host.probes.services.get_mut(&service)) else { return };
         let Some(probe) = history.running.take() else { return };
-        history.due = self.ticks + pause_ticks;
         if probe.step == Step::Done {
             history.failed.remove(&probe.ingress);
-            history.failures_in_a_row = 0;
         } else if probe.ingress == me || self.links.process.is_direct(probe.ingress) {
-            history.failed.insert(probe.ingress, probe.step);
-            history.failures_in_a_row += 1;
+            let before = history.failed.get(&probe.ingress).map_or(0, |(_, failures)| *failures);
+            history.failed.insert(probe.ingress, (probe.step, before.saturating_add(1)));
         }
+        let every = self.settings.probe_every.map_or(0, ticks_of);
+        history.due = self.ticks + if history.failed.is_empty() || history.is_void() { every } else { PAUSE_TICKS };
         self.kernel.forget(&probe.flow);
         if let Some(reset) = (Probe { step: Step::Done, ..probe }).packet(self.kernel.mtu()) {
             self.note(self.kernel.send_to_socket(&reset.bytes));
@@ -225,10 +249,10 @@ impl RunningRoles {
     pub(super) fn faults_of_host_probes(&self) -> Vec<String> {
         let histories = self.host.iter().flat_map(|host| &host.probes.services).filter(|(_, it)| !it.is_void());
         let failures = histories.filter_map(|(service, history)| Some((service, history.failed.first_key_value()?)));
-        let fault = |(service, (ingress, step)): (&ServiceAddress, (&NodeId, &Step))| {
+        let fault = |(service, (ingress, (step, _))): (&ServiceAddress, (&NodeId, &(Step, u32)))| {
             let cause = match step {
                 Step::Opening => format!(
-                    "a SYN from {} gets no answer. Let the firewall accept the port on all devices, quorate0 included",
+                    "a SYN from {} gets no answer. Let the firewall accept the port from that address, on all devices, quorate0 included",
                     knocker(service.ip)
                 ),
                 _ => format!(

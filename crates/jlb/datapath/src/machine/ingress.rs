@@ -232,7 +232,7 @@ impl RunningRoles {
         let mut able = &served(fleet, host_loads, keeps) & &network.ready();
         let mut why = "it reaches no host whose server listens there";
         if !closed.is_empty() {
-            able.retain(|address| closed.iter().all(|own| own.is_ipv4() != address.is_ipv4()));
+            able.retain(|address| network.entry_for(*address).is_none_or(|entry| !closed.contains(&entry)));
             why = "the probe of its entry fails";
         }
         if !fleet.trackers().iter().any(|tracker| is_reached(fleet, host_loads, *tracker)) {

@@ -92,7 +92,19 @@ impl Kernel {
     /// The same for the addresses whose packets an ingress or an egress passes on.
     pub fn pass(&self, addresses: impl Iterator<Item = IpAddr>) {
         let Some(network) = &self.network else { return };
-        network.setup.send_if_modified(|setup| addresses.filter(|address| setup.passed.insert(*address)).count() > 0);
+        let mut passed = BTreeSet::from_iter(addresses);
+        network.setup.send_if_modified(|setup| {
+            passed.extend(setup.passed.iter().filter(|gone| network.devices.card_of(**gone).is_none()));
+            let is_news = !setup.knows_fleet || setup.passed != passed;
+            (setup.passed, setup.knows_fleet) = (passed, true);
+            is_news
+        });
+    }
+
+    /// Has a host that is an ingress give up its addresses and rules.
+    pub fn leave(&self) {
+        let Some(network) = &self.network else { return };
+        network.setup.send_modify(|setup| setup.has_left = setup.roles.has(Roles::INGRESS.and(Roles::HOST_AGENT)));
     }
 
     /// A flow that finds no room in XDP stays on the user-space path.
@@ -149,7 +161,9 @@ impl Kernel {
         report.path = self.path().map(|path| path.name().to_owned());
         let Some(network) = &self.network else { return };
         report.path_notes = network.path_notes();
-        report.setting_up = !network.setup.borrow().addresses().is_subset(&network.applied.addresses);
+        let setup = network.setup.borrow();
+        report.setting_up =
+            !network.applied.has_left && (setup.has_left || !setup.addresses().is_subset(&network.applied.addresses));
         report.faults.extend(network.faults());
         if let Ok(programs) = &network.programs {
             let paths = programs.cards.paths().map(|(card, path)| (sentence(&card.name).replace(' ', "?"), path));
@@ -168,7 +182,12 @@ impl Network {
         ensure!((least..=most).contains(&mtu), "the MTU must be from {least} to that of the machine's device, {most}");
         let (mtu, fleet) = (mtu - overhead_bytes(settings.address), &stored.fleet());
         let has_tun = roles.has(Roles::INGRESS) || roles.has(Roles::HOST_AGENT);
-        let tun = has_tun.then(|| network::open_tun(mtu)).transpose()?;
+        let mut tun = has_tun.then(|| network::open_tun(mtu)).transpose()?;
+        if has_tun && network::is_for_other_roles(roles) {
+            drop(tun);
+            network::remove()?;
+            tun = Some(network::open_tun(mtu)?);
+        }
         let devices = Devices::of(settings.address, &settings.devices)?; // now with the TUN device
         let served = roles.has(Roles::HOST_AGENT).then(|| stored.served_by(settings.address, &settings.services));
         let raw = |domain| {
@@ -190,6 +209,8 @@ impl Network {
             passed: BTreeSet::new(),
             served: served.into_iter().flatten().map(|service| service.ip).collect(),
             is_complete: false,
+            knows_fleet: false,
+            has_left: false,
             is_translated: false,
         };
         let own = ProgramSettings {
@@ -246,6 +267,11 @@ impl Network {
     pub fn entries(&self) -> Vec<IpAddr> {
         let setup = self.setup.borrow();
         if setup.passed.is_subset(&self.applied.addresses) { setup.entries(&self.devices) } else { Vec::new() }
+    }
+
+    /// The one of those by whose card packets for `other` come.
+    pub fn entry_for(&self, other: IpAddr) -> Option<IpAddr> {
+        self.devices.entry_for(self.setup.borrow().address, other)
     }
 
     /// The addresses of services that the kernel is set up for.

@@ -21,7 +21,7 @@ use super::roles::RunningRoles;
 pub struct Plan {
     /// The secrets, services and machines of its file. Only its own entry is filled in, and only its own drain and settings are there.
     pub fleet: StoredFleet,
-    /// Whether the file names a cluster.
+    /// Whether the file names a cluster, which this machine reaches.
     pub names_cluster: bool,
     /// What keeps the machine from following its file.
     pub fault: Option<String>,
@@ -35,6 +35,14 @@ impl Plan {
         let listed = self.fleet.machines.keys().copied().map(node_of).collect();
         Candidacy { machine, listed, names_cluster: self.names_cluster }
     }
+}
+
+/// Where such a machine stands.
+pub struct Standing {
+    /// Its view.
+    pub fleet: Arc<StoredFleet>,
+    /// Whether it is the machine that should move that fleet into a cluster now.
+    pub may_move: bool,
 }
 
 /// What only such a machine has.

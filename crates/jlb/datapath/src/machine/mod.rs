@@ -37,7 +37,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep_until};
 
 pub(crate) use self::commands::Command;
 pub(crate) use self::heartbeats::{BEAT, SILENT_BEATS};
-pub use self::listed::Plan;
+pub use self::listed::{Plan, Standing};
 use self::roles::RunningRoles;
 use crate::answers::knocker;
 use crate::health;
@@ -107,11 +107,11 @@ impl Handle {
         self.commands.send(Command::Plan(Box::new(plan))).await.ok();
     }
 
-    /// The fleet that it has, and whether it is the machine that should move this fleet into a cluster.
+    /// Where a machine without a cluster stands.
     ///
     /// # Errors
     /// When its thread has ended.
-    pub async fn standing(&self) -> anyhow::Result<(Arc<StoredFleet>, bool)> {
+    pub async fn standing(&self) -> anyhow::Result<Standing> {
         let (reply, answer) = oneshot::channel();
         self.commands.send(Command::Standing(reply)).await.ok();
         answer.await.context("the thread for packets has ended")
@@ -132,6 +132,11 @@ impl Handle {
     /// From now on a host wants no new flows, and an ingress has no routes to announce.
     pub async fn wind_down(&self) {
         self.commands.send(Command::Stop).await.ok();
+    }
+
+    /// The machine has been drained. If it is a host and an ingress, it gives up its addresses and rules, which only its process could serve.
+    pub async fn vacate(&self) {
+        self.commands.send(Command::Vacate).await.ok();
     }
 
     /// `None` if its thread has ended.
@@ -157,7 +162,7 @@ pub fn start(settings: &Settings, epoch: u64, origin: Origin, observers: Observe
     let listener = TcpListener::bind(own).with_context(|| format!("cannot use the TCP port {own}"))?;
     listener.set_nonblocking(true)?;
     let (commands, received) = mpsc::channel(BATCH_MAX);
-    let machine = RunningRoles::new(settings, epoch, origin, socket, (observers, commands.clone()))?;
+    let machine = RunningRoles::new(settings, epoch, origin, socket, observers, commands.clone())?;
     let handle = Handle { path: machine.kernel.path(), commands: commands.clone() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     std::thread::Builder::new().name("packets".to_owned()).spawn(move || {

@@ -87,7 +87,8 @@ impl RunningRoles {
         epoch: u64,
         origin: Origin,
         socket: UdpSocket,
-        (observers, commands): (Observers, mpsc::Sender<Command>),
+        observers: Observers,
+        commands: mpsc::Sender<Command>,
     ) -> anyhow::Result<Self> {
         let (stored, memory, listed) = match origin {
             Origin::Stored(stored, memory) => (stored, memory, None),
@@ -214,7 +215,8 @@ impl RunningRoles {
         self.counts.services.retain(|service, _| fleet.services().contains_key(service));
         self.kernel.tell_xdp(|maps| maps.set_fleet(&fleet));
         if self.host.is_none() || self.edge.is_some() {
-            self.kernel.pass(fleet.services().keys().map(|service| service.ip));
+            let of_objects = stored.services.values().flat_map(|object| object.services());
+            self.kernel.pass(fleet.services().keys().copied().chain(of_objects).map(|service| service.ip));
         }
         self.follow_services();
         self.tell_news();
@@ -325,7 +327,9 @@ impl RunningRoles {
             (Service::Ingress, Record::Added(flow, host)) => self.kernel.speed_up(&flow, host),
             (_, Record::Added(flow, host)) => {
                 self.kernel.speed_up(&flow, host);
-                self.host.iter_mut().for_each(|own| own.on_opened(&flow));
+                if let Some(own) = &mut self.host {
+                    own.on_opened(&flow);
+                }
                 self.expiry.add(flow, clock::wall_ms());
             }
             (_, Record::Removed(flow)) => self.kernel.forget(&flow),

@@ -6,7 +6,6 @@ use quorate_fleet_catalog::address::node_of;
 use quorate_fleet_catalog::report::{Report, Sighting, sentence};
 use quorate_protocols::jlb::{Flow, FlowDirectory, Rendezvous};
 
-use super::host::name_of;
 use super::roles::RunningRoles;
 
 /// How many faults a report names.
@@ -26,7 +25,7 @@ impl RunningRoles {
             self.fleet.services().keys().map(flow)
         });
         let address_of = |node| self.addresses.of(node);
-        let unfit = self.host.iter().flat_map(|host| &host.unfit);
+        let unfit = self.host.iter().flat_map(|host| host.unfit.iter().map(|(it, why)| (it, host.name_of(it, *why))));
         let mut report = Report {
             revision: self.fleet.revision().stored,
             amendments: self.fleet.revision().step,
@@ -40,7 +39,7 @@ impl RunningRoles {
             load: self.agent.as_ref().map(|host| host.process.load()),
             limit: self.host.as_ref().map(|host| host.limit).filter(|limit| *limit < u32::MAX),
             weight: self.host.as_ref().map(|host| host.weight(&self.settings)),
-            unfit: unfit.map(|(service, reason)| (service.to_string(), name_of(*reason).to_owned())).collect(),
+            unfit: unfit.map(|(service, reason)| (service.to_string(), reason.to_owned())).collect(),
             found_limit: self.host.as_ref().and_then(|host| host.found_limit).map(|(limit, _)| limit),
             held: self.takeover.iter().flat_map(|takeover| takeover.process.held()).collect(),
             rejections: self.counts.rejections.iter().map(|(why, count)| (why.name().to_owned(), *count)).collect(),

@@ -126,6 +126,7 @@ impl RunningRoles {
             PeerMessage::Forward(packet) if HostProbes::is_own(&packet.flow) => {
                 return self.note(self.kernel.send_to_socket(&packet.bytes));
             }
+            PeerMessage::Bids(bids) => bids.retain(|address, _| !self.is_behind_failed_entry(address.ip)),
             PeerMessage::Probe(probe) => return self.on_probe(from, probe.clone()),
             PeerMessage::MeanLoad(load) => return self.on_mean_load(*load),
             _ => {}

@@ -81,6 +81,13 @@ impl Devices {
         [me].into_iter().chain(own).find(|own| own.is_ipv4() == other.is_ipv4())
     }
 
+    /// The address of the machine `me` on the card by which packets for `other` come: that of its network, or else the fleet's.
+    pub fn entry_for(&self, me: IpAddr, other: IpAddr) -> Option<IpAddr> {
+        let networks = self.card_of(other).into_iter().flat_map(|card| &card.networks);
+        let near = Vec::from_iter(networks.filter(|network| network.contains(&other)).map(IpNet::addr));
+        near.first().copied().filter(|_| !near.contains(&me)).or_else(|| self.source(me, other))
+    }
+
     /// The card in whose network `service` is, if that card has a carrier.
     pub fn card_of(&self, service: IpAddr) -> Option<&Device> {
         let is_near = |card: &&Device| card.networks.iter().any(|network| network.contains(&service));

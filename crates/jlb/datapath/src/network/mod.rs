@@ -4,6 +4,7 @@
 //! |--------|-----|
 //! | `devices` | the network cards of the machine |
 //! | `setup` | the routes, rules and settings of each role. They outlive the process |
+//! | `switches` | those settings |
 //! | `rules` | those rules that come before the kernel's own addresses |
 //! | `neighbours` | ARP and neighbour discovery, which end with the process |
 //! | `repair` | puts back what another program has removed |
@@ -15,6 +16,7 @@ mod neighbours;
 mod repair;
 mod rules;
 mod setup;
+mod switches;
 
 use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -29,7 +31,7 @@ pub use self::announce::hold_routes;
 pub(crate) use self::devices::{Device, Devices};
 pub(crate) use self::neighbours::{Neighbours, Remark};
 pub(crate) use self::repair::repair;
-pub(crate) use self::setup::{Applied, Setup, remove};
+pub(crate) use self::setup::{Applied, Setup, is_for_other_roles, remove};
 
 /// The name of the TUN device.
 pub(crate) const TUN: &str = "quorate0";

@@ -91,8 +91,12 @@ pub(super) fn missing(wanted: &[EarlyRule], present: &[Value]) -> Vec<String> {
     if wanted.is_empty() {
         return commands;
     }
-    if !present.iter().any(|rule| is_local(rule, 1)) {
+    // Where an operator has moved `local` behind other rules, as for a VRF, the preference 1 is only a place to go to.
+    let is_local_first = present.iter().any(|rule| is_local(rule, 0));
+    if is_local_first && !present.iter().any(|rule| is_local(rule, 1)) {
         commands.push(format!("rule add preference 1 lookup local {KEPT}"));
+    } else if !present.iter().any(|rule| rule["priority"] == 1) {
+        commands.push(format!("rule add preference 1 nop {KEPT}"));
     }
     let new = Vec::from_iter(wanted.iter().filter(|rule| !kept.contains(rule)));
     commands.extend(new.iter().map(|rule| format!("rule add preference 0 {} {KEPT}", rule.words())));
@@ -109,8 +113,10 @@ pub(super) fn remove(family: &str) -> anyhow::Result<()> {
     let present = query(&format!("{family} rule list")).unwrap_or_default(); // the kernel may have no IPv6
     let commands = missing(&[], &present);
     super::batch(family, &commands)?;
-    if !commands.is_empty() && present.iter().any(|rule| rule["priority"] == 0 && rule["table"] == "local") {
-        let _ = ip(&format!("{family} rule delete preference 1 lookup local")); // another program may have
+    if !commands.is_empty() {
+        let is_local_first = present.iter().any(|rule| rule["priority"] == 0 && rule["table"] == "local");
+        let action = if is_local_first { "lookup local" } else { "nop" };
+        let _ = ip(&format!("{family} rule delete preference 1 {action}")); // another program may have
     }
     Ok(())
 }

@@ -21,7 +21,8 @@ use quorate_protocols::gossip::Roles;
 use serde_json::Value;
 
 use super::rules::{self, ENTRY_TABLE, EarlyRule, SERVICE_TABLE};
-use super::{Device, Devices, NUMBER, TUN, batch, family, ip, query, run};
+use super::switches::{is_set, set};
+use super::{Devices, NUMBER, TUN, batch, family, ip, query, run};
 use crate::answers::knocker;
 
 /// The mark of replies from a container, and the preference of the rules that keep an ingress from routing.
@@ -42,12 +43,16 @@ pub(crate) struct Setup {
     /// The addresses of the cluster's nodes, which no service may take from an ingress.
     pub nodes: Vec<IpAddr>,
     /// Of an ingress or an egress: the addresses of all services. One that is gone stays, since its packets would otherwise circle
-    /// between the router and this machine.
+    /// between the router and this machine. One of a local network goes, since a neighbour may get it next.
     pub passed: BTreeSet<IpAddr>,
     /// Of a host: the addresses of its own services.
     pub served: BTreeSet<IpAddr>,
     /// Whether a host knows that it needs no other address.
     pub is_complete: bool,
+    /// Whether the machine has heard a fleet, and so knows all addresses to pass.
+    pub knows_fleet: bool,
+    /// Whether the machine has been drained for good. Its programs then reach the services as those of any machine do.
+    pub has_left: bool,
     /// Whether a server of this host is behind DNAT.
     pub is_translated: bool,
 }
@@ -60,7 +65,8 @@ pub(crate) struct Applied {
     pub faults: Vec<String>,
     /// The addresses that were set up or tried.
     pub addresses: BTreeSet<IpAddr>,
-    /// Those that an ingress does not take, each with its owner.
+    pub has_left: bool,
+    /// Those that the machine does not take, each with its owner.
     pub refused: BTreeMap<IpAddr, &'static str>,
 }
 
@@ -70,15 +76,20 @@ impl Setup {
         &self.passed | &self.served
     }
 
-    /// The machine's own addresses at which the probe of its entry arrives: one for each family of services.
+    /// The machine's own addresses at which the probes of its entry arrive: one for each family and each local network of services.
     pub fn entries(&self, devices: &Devices) -> Vec<IpAddr> {
         let is_probed = self.probes && self.roles.has(Roles::INGRESS);
-        let sources = self.passed.iter().filter(|_| is_probed).filter_map(|ip| devices.source(self.address, *ip));
+        let sources = self.passed.iter().filter(|_| is_probed).filter_map(|ip| devices.entry_for(self.address, *ip));
         Vec::from_iter(BTreeSet::from_iter(sources))
     }
 
     /// A step that fails harms no other.
     pub fn apply(&self, devices: &Devices) -> Applied {
+        if self.has_left {
+            let left = remove_addresses(|_| true).and_then(|()| ["-4", "-6"].into_iter().try_for_each(rules::remove));
+            let faults = Vec::from_iter(left.err().map(|error| format!("{error:#}")));
+            return Applied { faults, has_left: true, ..Applied::default() };
+        }
         let mut applied = Applied { addresses: self.addresses(), ..Applied::default() };
         let mut outcomes = Vec::new();
         if devices.tun.as_ref().is_some_and(|tun| tun.mtu != self.mtu) {
@@ -90,7 +101,7 @@ impl Setup {
                 .push(missing.and_then(|missing| batch(family_name, &missing).map(|()| applied.added.extend(missing))));
         }
         if self.is_complete {
-            outcomes.push(self.remove_other_addresses());
+            outcomes.push(remove_addresses(|ip| !self.served.contains(ip) || applied.refused.contains_key(ip)));
         }
         // Without its rule, a further card must not forward.
         if outcomes.iter().all(Result::is_ok) {
@@ -108,14 +119,22 @@ impl Setup {
         let (is_ingress, is_host) = (self.roles.has(Roles::INGRESS), self.roles.has(Roles::HOST_AGENT));
         let is_meant = |ip: &IpAddr| family(*ip) == family_name;
         let addresses = Vec::from_iter(applied.addresses.iter().copied().filter(is_meant));
+        let mut missing = if is_ingress { self.stale_routes(family_name, devices) } else { Vec::new() };
         if addresses.is_empty() || !(is_ingress || is_host) {
-            return Ok(Vec::new());
+            return Ok(missing);
         }
         let rules = query(&format!("{family_name} rule list"))?;
-        let served = Vec::from_iter(self.served.iter().copied().filter(is_meant));
-        let (mut missing, mut early) = (Vec::new(), Vec::from_iter(is_host.then_some(EarlyRule::Check)));
         if is_ingress {
             missing.extend(self.missing_at_ingress(&addresses, &rules, devices, applied)?);
+        } else {
+            let defaults = ip(&format!("{family_name} route show default"))?;
+            let routers = addresses.iter().filter(|ip| routers_in(&defaults).contains(ip));
+            applied.refused.extend(routers.map(|ip| (*ip, "a router")));
+        }
+        let served = self.served.iter().copied().filter(is_meant).filter(|ip| !applied.refused.contains_key(ip));
+        let served = Vec::from_iter(served);
+        let mut early = Vec::from_iter(is_host.then_some(EarlyRule::Check));
+        if is_ingress {
             if is_host && family_name == "-6" {
                 early.extend([EarlyRule::OwnConnections, EarlyRule::OwnQuestions]);
             }
@@ -137,6 +156,17 @@ impl Setup {
         Ok(missing)
     }
 
+    fn table(&self) -> u32 {
+        if self.roles.has(Roles::HOST_AGENT) { SERVICE_TABLE } else { NUMBER }
+    }
+
+    fn stale_routes(&self, family: &str, devices: &Devices) -> Vec<String> {
+        let (table, wanted) = (self.table(), self.addresses());
+        let present = routes_in(family, table).into_keys().filter_map(|to| to.parse::<IpAddr>().ok());
+        let stale = present.filter(|ip| self.knows_fleet && !wanted.contains(ip) && devices.card_of(*ip).is_some());
+        stale.map(|ip| format!("route delete {ip} table {table}")).collect()
+    }
+
     fn missing_at_ingress(
         &self,
         addresses: &[IpAddr],
@@ -145,7 +175,7 @@ impl Setup {
         applied: &mut Applied,
     ) -> anyhow::Result<Vec<String>> {
         let (family, is_host) = (family(addresses[0]), self.roles.has(Roles::HOST_AGENT));
-        let table = if is_host { SERVICE_TABLE } else { NUMBER };
+        let table = self.table();
         // The machine's own connections would otherwise come from the service's address, which a host has too.
         let source = devices.source(self.address, addresses[0]).filter(|_| is_host).map(|own| own.to_string());
         let (routes, mut missing) = (routes_in(family, table), Vec::new());
@@ -155,16 +185,14 @@ impl Setup {
         let is_set_up = |ip: &&IpAddr| routes.get(&ip.to_string()) == Some(&source) && !devices.occupied.contains(ip);
         let new = Vec::from_iter(addresses.iter().filter(|ip| !is_set_up(ip)));
         let main = if new.is_empty() { String::new() } else { ip(&format!("{family} route show"))? };
-        let words = || main.split_whitespace();
-        let routers: BTreeSet<_> =
-            words().zip(words().skip(1)).filter(|(word, _)| *word == "via").map(|it| it.1).collect();
+        let routers = routers_in(&main);
         // An earlier release had its routes in the main table, where a routing daemon would go on announcing them.
         let earlier: BTreeSet<_> =
             main.lines().filter_map(|line| Some(line.split_once(&format!(" dev {TUN} "))?.0)).collect();
         for &service in new {
             let owners = [
                 (self.nodes.contains(&service), "a node"),
-                (routers.contains(&*service.to_string()), "a router"),
+                (routers.contains(&service), "a router"),
                 (devices.occupied.contains(&service), "one of its own cards"),
             ];
             if let Some((_, owner)) = owners.into_iter().find(|(has_it, _)| *has_it) {
@@ -187,68 +215,6 @@ impl Setup {
             }
         }
         Ok(missing)
-    }
-
-    fn remove_other_addresses(&self) -> anyhow::Result<()> {
-        let links = query(&format!("address show dev {TUN}"))?;
-        let present = links.iter().filter_map(|link| link["addr_info"].as_array()).flatten();
-        let present = present.filter_map(|address| address["local"].as_str()?.parse::<IpAddr>().ok());
-        for gone in present.filter(|address| is_routable(*address) && !self.served.contains(address)) {
-            let (family, bits) = (family(gone), if gone.is_ipv4() { 32 } else { 128 });
-            ip(&format!("{family} address delete {gone}/{bits} dev {TUN}"))?;
-            let _ = ip(&format!("{family} rule delete preference {NUMBER} from {gone}")); // another program may have
-        }
-        Ok(())
-    }
-
-    fn set_switches(&self, devices: &Devices) -> anyhow::Result<()> {
-        let (is_ingress, is_host) = (self.roles.has(Roles::INGRESS), self.roles.has(Roles::HOST_AGENT));
-        let names = || devices.cards.iter().map(|card| card.name.as_str());
-        if self.has_programs {
-            set("ipv4/conf/lo/forwarding", "1")?;
-        }
-        if is_ingress && self.addresses().iter().any(IpAddr::is_ipv4) {
-            names().try_for_each(|name| set(&format!("ipv4/conf/{name}/forwarding"), "1"))?;
-        }
-        let forwards = is_ingress || (self.roles.has(Roles::EGRESS) && self.has_programs);
-        if forwards && self.addresses().iter().any(IpAddr::is_ipv6) && !is_set("ipv6/conf/all/forwarding", "1") {
-            // A machine that forwards ignores the advertisements of its router, unless this is 2.
-            let advertisements = names().map(|name| format!("ipv6/conf/{name}/accept_ra"));
-            advertisements.filter(|setting| is_set(setting, "1")).try_for_each(|setting| set(&setting, "2"))?;
-            set("ipv6/conf/all/forwarding", "1")?;
-        }
-        let has_detours =
-            (is_host && self.has_programs) || (is_ingress && (is_host || self.probes || devices.cards.len() > 1));
-        for name in names().filter(|_| has_detours).chain(is_host.then_some(TUN)) {
-            if effective(name, "rp_filter") == 1 {
-                let loosened = set(&format!("ipv4/conf/{name}/rp_filter"), "2");
-                if is_host && self.has_programs {
-                    loosened?; // otherwise most packets pass without it
-                }
-            }
-        }
-        if is_ingress && is_host {
-            set("ipv4/ip_early_demux", "0")?;
-        }
-        // IPv6 would take the service's address for the source of a connection to it. An ingress names the source in its routes.
-        let has_ipv6 = |card: &&Device| card.networks.iter().any(|network| network.addr().is_ipv6());
-        let needs_source = !is_ingress && self.served.iter().any(IpAddr::is_ipv6);
-        for card in devices.cards.iter().filter(|_| needs_source).filter(has_ipv6) {
-            let _ = set(&format!("ipv6/conf/{}/use_oif_addrs_only", card.name), "1"); // as below
-        }
-        // XDP unwraps the packets of the host's own connections on the card.
-        for name in names().filter(|_| is_host && !is_ingress && self.has_programs).chain(is_host.then_some(TUN)) {
-            let _ = set(&format!("ipv4/conf/{name}/accept_local"), "1"); // a container may not, and other clients do not need it
-        }
-        for name in devices.answering.iter().filter(|_| is_host) {
-            // With 3, the kernel answers for all its addresses but those of the scope `host`.
-            for (setting, value) in [("arp_ignore", "3"), ("arp_announce", "2")] {
-                if effective(name, setting) == 0 {
-                    let _ = set(&format!("ipv4/conf/{name}/{setting}"), value); // a container may not
-                }
-            }
-        }
-        Ok(())
     }
 
     fn mark_replies(&self) -> anyhow::Result<()> {
@@ -292,6 +258,38 @@ impl Setup {
     }
 }
 
+/// The next hops in what `ip route show` has printed.
+fn routers_in(routes: &str) -> BTreeSet<IpAddr> {
+    let words = || routes.split_whitespace();
+    words().zip(words().skip(1)).filter(|(word, _)| *word == "via").filter_map(|(_, hop)| hop.parse().ok()).collect()
+}
+
+/// Takes some addresses of services from the TUN device.
+fn remove_addresses(is_gone: impl Fn(&IpAddr) -> bool) -> anyhow::Result<()> {
+    let links = query(&format!("address show dev {TUN}"))?;
+    let present = links.iter().filter_map(|link| link["addr_info"].as_array()).flatten();
+    let present = present.filter_map(|address| address["local"].as_str()?.parse::<IpAddr>().ok());
+    for gone in present.filter(|address| is_routable(*address) && is_gone(address)) {
+        let (family, bits) = (family(gone), if gone.is_ipv4() { 32 } else { 128 });
+        ip(&format!("{family} address delete {gone}/{bits} dev {TUN}"))?;
+        let _ = ip(&format!("{family} rule delete preference {NUMBER} from {gone}")); // another program may have
+    }
+    Ok(())
+}
+
+/// Whether the process before has left the setup of the opposite role. A host's route with the rule of an ingress would lead all packets
+/// of the machine into the TUN device.
+pub(crate) fn is_for_other_roles(roles: Roles) -> bool {
+    ["-4", "-6"].into_iter().any(|family| {
+        let rules = query(&format!("{family} rule list")).unwrap_or_default();
+        if roles.has(Roles::HOST_AGENT) {
+            return rules.iter().any(is_rule_of_ingress);
+        }
+        routes_in(family, NUMBER).contains_key("default")
+            || has_rule(&rules, NUMBER - 1, "fwmark", &format!("{NUMBER:#x}"))
+    })
+}
+
 fn nft_family(ip: &IpAddr) -> &'static str {
     if ip.is_ipv4() { "ip" } else { "ip6" }
 }
@@ -306,13 +304,6 @@ fn missing_at_host(addresses: &[IpAddr], rules: &[Value]) -> anyhow::Result<Vec<
     let links = query(&format!("{family} address show dev {TUN}"))?;
     let present = || links.iter().filter_map(|link| link["addr_info"].as_array()).flatten();
     let mut missing = Vec::new();
-    // The machine was an ingress, whose rule would lead all its packets to the route below.
-    let mut rules = rules;
-    if rules.iter().any(is_rule_of_ingress) {
-        let count = rules.iter().filter(|rule| rule["priority"] == NUMBER).count();
-        missing.extend(vec![format!("rule delete preference {NUMBER}"); count]);
-        rules = &[];
-    }
     let route = format!("route replace default dev {TUN} table {NUMBER}");
     if !routes_in(family, NUMBER).contains_key("default") {
         missing.push(route.clone());
@@ -329,7 +320,7 @@ fn missing_at_host(addresses: &[IpAddr], rules: &[Value]) -> anyhow::Result<Vec<
     }
     for service in addresses {
         // Neither address is ever chosen as the source of the host's own connections.
-        let flags = if service.is_ipv6() { "nodad preferred_lft 0" } else { "scope host" };
+        let flags = if service.is_ipv6() { "nodad noprefixroute preferred_lft 0" } else { "scope host" };
         let add = format!("address replace {service} dev {TUN} {flags}");
         match present().find(|address| address["local"] == service.to_string()) {
             None => missing.push(add),
@@ -337,6 +328,8 @@ fn missing_at_host(addresses: &[IpAddr], rules: &[Value]) -> anyhow::Result<Vec<
             Some(address) if service.is_ipv4() && address["scope"] != "host" => {
                 missing.extend([format!("address delete {service}/32 dev {TUN}"), add, route.clone()]);
             }
+            // The route that the kernel adds with it would keep the host's own connections on the machine.
+            Some(address) if service.is_ipv6() && address["noprefixroute"] != true => missing.push(add),
             Some(_) => {}
         }
         if !has_rule(rules, NUMBER, "src", &service.to_string()) {
@@ -377,30 +370,5 @@ pub(crate) fn remove() -> anyhow::Result<()> {
     if query(&format!("link show dev {TUN}")).is_ok() {
         ip(&format!("link delete dev {TUN}"))?;
     }
-    Ok(())
-}
-
-fn get(setting: &str) -> String {
-    std::fs::read_to_string(format!("/proc/sys/net/{setting}")).unwrap_or_default().trim().to_owned()
-}
-
-fn is_set(setting: &str, value: &str) -> bool {
-    get(setting) == value
-}
-
-/// The kernel takes the greater of a device's own value and that of all.
-fn effective(device: &str, setting: &str) -> u32 {
-    let of = |name| get(&format!("ipv4/conf/{name}/{setting}")).parse().unwrap_or(0);
-    of(device).max(of("all"))
-}
-
-fn set(setting: &str, value: &str) -> anyhow::Result<()> {
-    if is_set(setting, value) {
-        return Ok(());
-    }
-    let path = format!("/proc/sys/net/{setting}");
-    let advice = || format!("cannot write {value} to {path}: run as root, or set it before");
-    std::fs::write(&path, value).with_context(advice)?;
-    tracing::info!("has set {path} to {value}");
     Ok(())
 }

@@ -97,7 +97,7 @@ impl Programs {
         ensure!(programs.cards.paths().next().is_some(), "{}", programs.cards.notes().join("; "));
         if settings.roles.has(Roles::HOST_AGENT) {
             let pin = pins.as_ref().map(|pins| pins.join("reply"));
-            if let Err(error) = attach_tc(&mut programs.object, "jlb_reply", (TUN, TcAttachType::Egress), pin) {
+            if let Err(error) = attach_tc(&mut programs.object, "jlb_reply", TUN, TcAttachType::Egress, pin) {
                 programs.tc_note = Some(format!("replies in user space: TC needs Linux 6.6: {error:#}"));
             }
         }
@@ -114,7 +114,7 @@ impl Programs {
         let has_tun = self.maps.settings.roles & (Roles::INGRESS.0 | Roles::HOST_AGENT.0) != 0;
         for (card, _) in self.cards.paths().filter(|(card, _)| has_tun && self.sorted.insert(card.index)) {
             let pin = self.pins.as_ref().map(|pins| pins.join(format!("sort-{}", card.index)));
-            if let Err(error) = attach_tc(&mut self.object, "jlb_sort", (&card.name, TcAttachType::Ingress), pin) {
+            if let Err(error) = attach_tc(&mut self.object, "jlb_sort", &card.name, TcAttachType::Ingress, pin) {
                 self.tc_note = Some(format!("new flows pass the forward chain: TC needs Linux 6.6: {error:#}"));
             }
         }
@@ -152,7 +152,8 @@ fn pins_in(folder: &FilePath, name: &str) -> anyhow::Result<Option<PathBuf>> {
 fn attach_tc(
     object: &mut Ebpf,
     name: &str,
-    (device, side): (&str, TcAttachType),
+    device: &str,
+    side: TcAttachType,
     pin: Option<PathBuf>,
 ) -> anyhow::Result<()> {
     let program: &mut SchedClassifier = object.program_mut(name).context("the object lacks a program")?.try_into()?;

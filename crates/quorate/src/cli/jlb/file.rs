@@ -1,4 +1,4 @@
-//! `quorate jlb init` and `quorate jlb apply`: writes the file of a fleet, and puts the services of one into a cluster.
+//! `quorate jlb init`, `check` and `apply`: writes the file of a fleet, checks one, and puts its services into a cluster.
 
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write};
@@ -41,6 +41,12 @@ serve = [{}]
     })?;
     let said = format!("wrote {shown}, with a new secret. Copy it to each machine, and start `quorate jlb run` there");
     remote.output.say(&json!({ "file": path }), said)
+}
+
+pub(super) fn check(remote: &Remote, path: &Path) -> anyhow::Result<()> {
+    let services = Vec::from_iter(FleetFile::read(path)?.services.into_keys());
+    let said = format!("{} is valid, with the services: {}", path.display(), services.join(", "));
+    remote.output.say(&json!({ "services": services }), said)
 }
 
 pub(super) async fn apply(remote: &Remote, file: &FleetFile) -> anyhow::Result<()> {

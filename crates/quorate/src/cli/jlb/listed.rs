@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use anyhow::{Context, bail, ensure};
-use futures_util::future::join_all;
+use futures_util::future::{join_all, select_ok};
 use quorate_fleet::FleetFile;
 use quorate_fleet_catalog::change::{Change, Changed};
 use quorate_fleet_catalog::inquiry::{ask_all, ask_for_fleet, give_order};
@@ -14,6 +14,17 @@ use quorate_fleet_catalog::stored::StoredFleet;
 
 /// The fleet as each machine that answers has it.
 type Views = BTreeMap<IpAddr, StoredFleet>;
+
+/// Whether the machines of a file that names a cluster are yet to move there. The first that answers says so.
+pub(super) async fn has_yet_to_move(file: &FleetFile) -> bool {
+    let fleet = file.fleet();
+    let asked = file.machines.iter().map(|address| Box::pin(ask_for_fleet(&fleet.secret, *address)));
+    file.fits_roster() && matches!(select_ok(asked).await, Ok((Some(_), _)))
+}
+
+async fn view_of(fleet: &StoredFleet, machine: IpAddr) -> anyhow::Result<StoredFleet> {
+    ask_for_fleet(&fleet.secret, machine).await?.context("it runs with a cluster: name that in the file")
+}
 
 pub(super) async fn status(file: &FleetFile) -> anyhow::Result<Status> {
     let mut fleet = file.fleet();
@@ -67,7 +78,7 @@ pub(super) async fn change(file: &FleetFile, change: Change, subject: IpAddr) ->
             "the fleet has no machine {subject}: `quorate jlb status` lists them"
         );
         let advice = || format!("cannot ask {subject}. Without a cluster, only a machine that runs can be changed");
-        Views::from([(subject, ask_for_fleet(&fleet.secret, subject).await.with_context(advice)?)])
+        Views::from([(subject, view_of(&fleet, subject).await.with_context(advice)?)])
     };
     if change == Change::Remove {
         ensure!(views.remove(&subject).is_none(), "{subject} runs: stop it first, and then take it out of the file");
@@ -83,7 +94,7 @@ pub(super) async fn change(file: &FleetFile, change: Change, subject: IpAddr) ->
 }
 
 async fn views(fleet: &StoredFleet) -> anyhow::Result<Views> {
-    let asked = fleet.machines.keys().map(async |address| (*address, ask_for_fleet(&fleet.secret, *address).await));
+    let asked = fleet.machines.keys().map(async |address| (*address, view_of(fleet, *address).await));
     let (mut views, mut errors) = (Views::new(), Vec::new());
     for (address, answer) in join_all(asked).await {
         match answer {

@@ -165,7 +165,8 @@ pub async fn jlb(JlbArgs { file: named, mut remote, verb }: JlbArgs) -> anyhow::
         JlbCommand::Run { args, .. } => return machine::run(&remote, path, &args).await,
         JlbCommand::HoldRoutes => return quorate_datapath::hold_routes().await,
         JlbCommand::Greet { name } => return quorate_dev::greet(&name).await,
-        JlbCommand::Check | JlbCommand::Apply => Some(FleetFile::read(&path)?),
+        JlbCommand::Check => return file::check(&remote, &path),
+        JlbCommand::Apply => Some(FleetFile::read(&path)?),
         _ if named.is_some() || (!remote.endpoints.is_named && path.exists()) => Some(FleetFile::read(&path)?),
         _ => None,
     };
@@ -176,16 +177,17 @@ pub async fn jlb(JlbArgs { file: named, mut remote, verb }: JlbArgs) -> anyhow::
 }
 
 async fn command(remote: &Remote, command: JlbCommand, path: &Path, file: Option<&FleetFile>) -> anyhow::Result<()> {
-    let listed = file.filter(|file| file.cluster.is_empty());
+    let listed = match file {
+        Some(file) if file.cluster.is_empty() || listed::has_yet_to_move(file).await => Some(file),
+        _ => None,
+    };
     let authority = listed.map_or(Authority::Cluster(remote), Authority::Machines);
     match command {
-        JlbCommand::Check => {
-            let services = Vec::from_iter(file.iter().flat_map(|file| file.services.keys().cloned()));
-            let said = format!("{} is valid, with the services: {}", path.display(), services.join(", "));
-            remote.output.say(&serde_json::json!({ "services": services }), said)
-        }
         JlbCommand::Apply if listed.is_some() && !remote.endpoints.is_named => {
-            bail!("{} names no cluster: copy it to each machine, which follows it at once", path.display())
+            bail!(
+                "the fleet of {} is in no cluster: copy the file to each machine, which follows it at once",
+                path.display()
+            )
         }
         JlbCommand::Apply => file::apply(remote, file.expect("this command reads it")).await,
         JlbCommand::RotateSecret if listed.is_some() => {
@@ -223,8 +225,14 @@ async fn command(remote: &Remote, command: JlbCommand, path: &Path, file: Option
         }
         JlbCommand::Remove { machine } => {
             let changed = authority.change(Change::Remove, machine).await?;
-            let said =
-                format!("removed {machine}. If it still runs, it joins again, and a host is then no longer drained");
+            let said = match listed {
+                Some(_) => {
+                    format!("the others reset the connections of {machine} now. It stays listed while the file has it")
+                }
+                None => {
+                    format!("removed {machine}. If it still runs, it joins again, and a host is then no longer drained")
+                }
+            };
             remote.output.say(&changed, said)
         }
         JlbCommand::Clean { address, pins } => {
@@ -234,7 +242,11 @@ async fn command(remote: &Remote, command: JlbCommand, path: &Path, file: Option
             let done = "has no programs, flows or routes of JLB now; the kernel's settings stay as they are";
             remote.output.say(&serde_json::json!({ "cleaned": address }), format!("{address} {done}"))
         }
-        JlbCommand::Init { .. } | JlbCommand::Run { .. } | JlbCommand::HoldRoutes | JlbCommand::Greet { .. } => {
+        JlbCommand::Init { .. }
+        | JlbCommand::Run { .. }
+        | JlbCommand::Check
+        | JlbCommand::HoldRoutes
+        | JlbCommand::Greet { .. } => {
             unreachable!("`jlb` has run these")
         }
     }
