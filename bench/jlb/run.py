@@ -114,8 +114,8 @@ def flows(lab: Lab) -> Iterator[str]:
     yield table(["connections a second", "answered", "p50, ms", "p99, ms", "us of the ingress for one", "of both trackers", "of the host agent"], rows)
 
 
-async def requests(lab: Lab, listeners: list[socket.socket], address: str, seconds: float) -> list[tuple[float, bool]]:
-    """Sends the same requests each time, at random moments and each on a new connection. Returns their latencies, and which met the slow host."""
+async def requests(lab: Lab, listeners: list[socket.socket], address: str, seconds: float, seed: int) -> list[tuple[float, bool]]:
+    """Sends the requests of a seed, at random moments and each on a new connection. Returns their latencies, and which met the slow host."""
 
     async def work(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, workers: asyncio.Semaphore, factor: int) -> None:
         with contextlib.closing(writer), contextlib.suppress(ConnectionError):
@@ -136,7 +136,7 @@ async def requests(lab: Lab, listeners: list[socket.socket], address: str, secon
         state = (asyncio.Semaphore(WORKERS), SLOWNESS if at == 0 else 1)
         servers.append(await asyncio.start_server(lambda reader, writer, state=state: work(reader, writer, *state), sock=listener.dup()))
     await asyncio.sleep(1)
-    chance, tasks, due = random.Random(1), [], time.monotonic()
+    chance, tasks, due = random.Random(seed), [], time.monotonic()
     rate = UTILIZATION * HOSTS * WORKERS / WORK_S
     with lab.client.inside():
         for _ in range(int(rate * seconds)):
@@ -165,17 +165,24 @@ def latency(lab: Lab) -> Iterator[str]:
     lab.settle()
     until("the slow start is over", lambda: all(lab.reports()[host.address]["weight"] == 100 for host in hosts))
 
-    def measure(name: str, address: str) -> None:
-        outcomes = asyncio.run(requests(lab, listeners, address, 20))
-        figures = [f"{percentile([seconds for seconds, _ in outcomes], share) * 1e3:,.0f}" for share in (0.5, 0.99, 0.999)]
-        rows.append([name, *figures, f"{statistics.mean(is_slow for _, is_slow in outcomes):.1%}"])
+    def measure(address: str, seed: int) -> list[tuple[float, bool]]:
+        return asyncio.run(requests(lab, listeners, address, 20, seed))
 
-    for limit in (None, WORKERS):
+    def row(name: str, outcomes: list[tuple[float, bool]]) -> list[str]:
+        figures = [f"{percentile(sorted(seconds for seconds, _ in outcomes), share) * 1e3:,.0f}" for share in (0.5, 0.99, 0.999)]
+        return [name, *figures, f"{statistics.mean(is_slow for _, is_slow in outcomes):.1%}"]
+
+    # One round has only about 130 requests at the slow host, which decide the p99.
+    for limit, rounds in ((None, 5), (WORKERS, 1)):
         for host in hosts if limit else ():
             lab.quorate(f"jlb set {host.address} --limit {limit}")
-        measure(f"JLB, `--limit {limit}`" if limit else "JLB", SERVICE)
-        with haproxy(lab, balancer, hosts, limit):
-            measure(f"HAProxy, `maxconn {limit}`" if limit else "HAProxy", balancer.address)
+        own, of_peer = [], []
+        for seed in range(1, rounds + 1):
+            own += measure(SERVICE, seed)
+            with haproxy(lab, balancer, hosts, limit):
+                of_peer += measure(balancer.address, seed)
+        rows.append(row(f"JLB, `--limit {limit}`" if limit else "JLB", own))
+        rows.append(row(f"HAProxy, `maxconn {limit}`" if limit else "HAProxy", of_peer))
     yield table(["ms", "p50", "p99", "p99.9", "requests at the slow host"], rows)
 
 

@@ -237,7 +237,7 @@ impl RunningRoles {
         let Some(host) = &mut self.host else { return };
         let standing = host.loads.into_iter().min().unwrap_or(0);
         let mean = mean.max(standing.saturating_mul(LOAD_STEPS));
-        let limit = mean.saturating_add(mean / 4).div_ceil(LOAD_STEPS).max(1) + 1;
+        let limit = (mean.saturating_add(mean / 4) / LOAD_STEPS).max(1) + 1;
         if host.found_limit.replace((limit, self.ticks)).is_none_or(|(before, _)| before != limit) {
             self.tell_health();
         }
