@@ -201,6 +201,9 @@ def test_the_fleet_moves_only_when_all_reach_the_cluster_and_then_a_machine_may_
     second.shell(f"ip route delete prohibit {CLUSTER}")
     for machine in fleet.machines:
         machine.says("has moved into the cluster")
+    fleet.write(f'{WEB}affinity = "flow"', head=f'cluster = ["{CLUSTER}:2379"]')
+    fleet.has_problem("has other services than the cluster")
+    assert fleet.jlb("apply") == "changed web"
     kept = connections_to(lab.client, second)
     first.kill()
     first.role, first.flags = "ingress", "--also tracker --path user-space"
@@ -272,6 +275,18 @@ def test_a_file_with_another_secret_changes_nothing(lab):
     fleet.spreads_over(*fleet.machines)
 
 
+def test_a_machine_that_leaves_the_file_takes_no_new_flows_and_is_named_until_it_is_stopped(lab):
+    fleet = FileFleet(lab, count=3)
+    left = fleet.machines.pop()
+    left.signal(signal.SIGHUP)
+    fleet.write()
+    fleet.has_problem(f"{left.address} is in the fleet, and not in this file")
+    fleet.spreads_over(*fleet.machines)
+    assert "runs: stop it first" in fleet.attempt(f"remove {left.address}").stderr
+    assert left.stop() == 0
+    fleet.wait("no problem is left", lambda: fleet.status()["problems"] == [])
+
+
 def test_a_file_with_a_fault_is_reported_and_the_last_one_goes_on(lab):
     fleet = FileFleet(lab)
     good, fleet.file = fleet.file, lab.home / "copy.toml"
@@ -298,6 +313,7 @@ def test_a_service_that_requires_its_check_has_only_the_primary(lab):
     fleet.has_problem(f"{first.address} wants no new flows of {LOCAL}:5432/tcp")
     fleet.spreads_over(first, second, port=5432)
     fleet.write(f"{services}require_check = true")
+    fleet.has_problem("passes the check that it requires")
     fleet.wait("both follow the file", lambda: not any("other services" in problem for problem in fleet.status()["problems"]))
     fleet.settle()
     for _ in range(10):

@@ -786,6 +786,8 @@ export type JlbMachine = {
   affinity?: string;
   greets?: boolean;
   away?: boolean;
+  level?: number;
+  has_limit?: boolean;
   draining: boolean;
   deadline_ms: number | null;
   settings: HostSettings;
@@ -807,11 +809,13 @@ export type JlbReport = {
   flows: Record<string, Int>;
   load: number | null;
   limit: number | null;
+  found_limit: number | null;
   rejected: Int;
   rejections: Record<string, Int>;
   weight: number | null;
   unfit: Record<string, string>;
   announced: Array<string>;
+  held: Array<string>;
   probes: Record<string, Probe>;
   resets: Int;
   claiming: Int;
@@ -826,9 +830,11 @@ export type JlbReport = {
 
 export type JlbService = {
   service: string;
+  name: string | null;
   hosts: number;
   fit_hosts: number | null;
   announced_by: number;
+  held_by: Array<string>;
   probe: Probe | null;
   traffic: JlbTraffic;
 };

@@ -53,6 +53,9 @@ pub fn service(text: &str) -> Result<ServiceAddress, String> {
         None => (text.trim(), Transport::Tcp),
         Some((address, name)) if name.eq_ignore_ascii_case("tcp") => (address, Transport::Tcp),
         Some((address, name)) if name.eq_ignore_ascii_case("udp") => (address, Transport::Udp),
+        Some((_, rest)) if rest.starts_with(|first: char| first.is_ascii_digit()) => {
+            return Err("write the address without the length of its network, like 203.0.113.1:80".to_owned());
+        }
         Some(_) => return Err("write /tcp or /udp after the port; QUIC is /udp".to_owned()),
     };
     let address: SocketAddr =

@@ -46,7 +46,7 @@ pub(crate) enum Silence {
     TooLong,
     #[error("the answers of all machines together are longer than 32 MiB")]
     NoRoom,
-    #[error("it belongs to another fleet")]
+    #[error("it belongs to another fleet, or has another secret")]
     Foreign,
     #[error("its answer is no report")]
     Malformed,

@@ -25,9 +25,9 @@ pub type Objects = BTreeMap<String, Object>;
 pub struct Object {
     /// Addresses with ports, as `--serve` has them.
     pub serve: Vec<String>,
-    /// The machines whose servers take its flows. Without any, all that run from a file do.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub hosts: Vec<IpAddr>,
+    /// The machines whose servers take its flows. Without this, all that run from a file do.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hosts: Option<Vec<IpAddr>>,
     /// As `--check`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check: Option<String>,
@@ -40,9 +40,9 @@ pub struct Object {
     /// As `--affinity`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub affinity: Option<String>,
-    /// The networks from which clients may open flows. Without any, all may.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub allow: Vec<String>,
+    /// The networks from which clients may open flows. Without this, all may.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allow: Option<Vec<String>>,
     /// Fields of later releases.
     #[serde(flatten)]
     pub later: Map<String, Value>,
@@ -63,7 +63,7 @@ impl Object {
     /// The networks of `allow`.
     #[must_use]
     pub fn allowed(&self) -> Vec<IpNet> {
-        self.allow.iter().filter_map(|text| network(text)).collect()
+        self.allow.iter().flatten().filter_map(|text| network(text)).collect()
     }
 
     fn check(&self) -> Result<(), String> {
@@ -73,11 +73,14 @@ impl Object {
         for text in &self.serve {
             address::services(text).map_err(|why| format!("serve has {text:?}: {why}"))?;
         }
-        if let Some(text) = self.allow.iter().find(|text| network(text).is_none()) {
+        if let Some(text) = self.allow.iter().flatten().find(|text| network(text).is_none()) {
             return Err(format!("allow has {text:?}: write an address or a network, like 10.0.0.0/8"));
         }
-        if self.allow.len() > ALLOWED_MAX {
-            return Err(format!("allow has at most {ALLOWED_MAX} networks"));
+        if self.allow.as_ref().is_some_and(|allow| !(1..=ALLOWED_MAX).contains(&allow.len())) {
+            return Err(format!("allow has from 1 to {ALLOWED_MAX} networks. To admit all clients, leave it out"));
+        }
+        if self.hosts.as_ref().is_some_and(Vec::is_empty) {
+            return Err("hosts is empty. To use all machines, leave it out".to_owned());
         }
         if self.affinity.as_ref().is_some_and(|own| !AFFINITIES.iter().any(|(name, _)| name == own)) {
             return Err("affinity is \"flow\", \"client\" or \"none\"".to_owned());

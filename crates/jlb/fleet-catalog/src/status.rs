@@ -182,11 +182,19 @@ fn problems(fleet: &Fleet, machines: &[MachineRow]) -> Vec<String> {
     for MachineRow { address, error, process, .. } in machines {
         if let Some(error) = error {
             let advice = if process.roles.is_empty() {
-                "Start `quorate jlb run` there, or take it out of the file".to_owned()
+                "Start `quorate jlb run` there with this file, or take it out of the file".to_owned()
             } else {
                 format!("If it is gone and stays in this list, say `quorate jlb remove {address}`")
             };
             problems.push(format!("cannot ask {address} on its TCP port {PORT}: {error}. {advice}"));
+        }
+    }
+    for service in fleet.services().keys().filter(|service| fleet.needs_check(service)) {
+        let name = service.to_string();
+        let hosts = machines.iter().filter(|row| !row.draining && row.process.services.contains(&name));
+        let mut reasons = hosts.filter_map(|row| Some(row.report.as_ref()?.unfit.get(&name)));
+        if reasons.all(|reason| reason.is_some_and(|reason| reason == "check" || reason == "not_listening")) {
+            problems.push(format!("no host of {service} passes the check that it requires, so new flows are refused"));
         }
     }
     let down = machines.iter().filter(|row| row.error.is_some() && row.process.roles.is_empty());

@@ -237,7 +237,8 @@ impl StoredFleet {
         if !flags.is_empty() {
             return flags.to_vec();
         }
-        let own = self.services.values().filter(|object| object.hosts.is_empty() || object.hosts.contains(&host));
+        let own =
+            self.services.values().filter(|object| object.hosts.as_ref().is_none_or(|hosts| hosts.contains(&host)));
         own.flat_map(|object| object.services()).collect()
     }
 

@@ -41,7 +41,10 @@ impl FleetFile {
     /// The first fault, with its place.
     pub fn read(path: &Path) -> anyhow::Result<Self> {
         let text = quorate_text_file::read(path, FILE_BYTES_MAX).map_err(|error| match error.kind() {
-            std::io::ErrorKind::NotFound => anyhow!("there is no {}: `quorate jlb init` writes one", path.display()),
+            std::io::ErrorKind::NotFound => anyhow!(
+                "there is no {}: copy it from another machine, or let `quorate jlb init` write one for a new fleet",
+                path.display()
+            ),
             _ => anyhow!("cannot read {}: {error}", path.display()),
         })?;
         Self::parse(&text).with_context(|| path.display().to_string())
@@ -68,11 +71,13 @@ impl FleetFile {
         );
         for (name, object) in &self.services {
             if let Some(key) = object.later.keys().next() {
+                let is_misplaced = ["secret", "other_secret", "machines", "cluster"].contains(&key.as_str());
+                ensure!(!is_misplaced, "{key} is in services.{name}: move it above the first service");
                 bail!("services.{name} has the unknown key {key:?}: a service has {KEYS}");
             }
             Check::of(object).map_err(|why| anyhow!("services.{name}: {why}"))?;
             let is_unlisted = |host: &&IpAddr| self.cluster.is_empty() && !self.machines.contains(host);
-            if let Some(host) = object.hosts.iter().find(is_unlisted) {
+            if let Some(host) = object.hosts.iter().flatten().find(is_unlisted) {
                 bail!("services.{name}: hosts has {host}, which machines lacks");
             }
         }
@@ -128,6 +133,10 @@ serve = ["10.0.0.100:80"]
         for (text, said) in [
             (format!("{FILE}chek = \"tcp://127.0.0.1:80\""), "services.web has the unknown key \"chek\""),
             (format!("{FILE}check = \"localhost\""), "services.web: write check = "),
+            (format!("{FILE}cluster = []"), "move it above"),
+            (format!("{FILE}allow = []"), "To admit all clients"),
+            (format!("{FILE}hosts = []"), "To use all machines"),
+            (FILE.replace(".100:80", ".100/24:80"), "without the length of its network"),
             (format!("{FILE}require_check = true"), "need a check"),
             (format!("{FILE}allow = [\"10.0.0.0/33\"]"), "allow has \"10.0.0.0/33\""),
             (format!("{FILE}hosts = [\"10.0.0.13\"]"), "which machines lacks"),

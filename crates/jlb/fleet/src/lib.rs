@@ -41,6 +41,7 @@ use quorate_fleet_catalog::stored::{StoredFleet, StoredMachine, Suspect};
 use quorate_protocols::gossip::Roles;
 use quorate_protocols::jlb::{FleetMachine, LEVEL, Memory};
 use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub use file::FleetFile;
@@ -91,6 +92,8 @@ pub fn run_file<'a>(
     options: &'a DaemonOptions,
 ) -> LocalBoxFuture<'a, anyhow::Result<()>> {
     Box::pin(async move {
+        // Other daemons read their file again on this signal. This one does that by itself, and must not end.
+        let _hangups = signal(SignalKind::hangup())?;
         let (file, address) = (&source.file, settings.address);
         let disk = LastKnown::new(address, options.state.as_deref());
         if file.cluster.is_empty() {

@@ -77,14 +77,24 @@ pub(crate) struct Listed<'a> {
     orders: Orders,
     /// Whether its last look at the cluster has had an answer.
     reaches_cluster: bool,
+    /// Whether its newest file lacks it.
+    is_unlisted: bool,
     fault: Option<String>,
 }
 
 impl<'a> Listed<'a> {
     pub fn new(source: FileSource<'a>, me: IpAddr, entry: StoredMachine, state: Option<&Path>) -> anyhow::Result<Self> {
         let folder = StateFolder::of("jlb", state);
-        let mut own =
-            Self { source, me, entry, folder, orders: Orders::default(), reaches_cluster: false, fault: None };
+        let mut own = Self {
+            source,
+            me,
+            entry,
+            folder,
+            orders: Orders::default(),
+            reaches_cluster: false,
+            is_unlisted: false,
+            fault: None,
+        };
         if let Some(folder) = &own.folder {
             let path = folder.path().join(own.file_name());
             let advice =
@@ -103,6 +113,9 @@ impl<'a> Listed<'a> {
     pub fn plan(&self) -> Plan {
         let mut fleet = self.source.file.fleet();
         self.orders.put_into(&mut fleet, self.me);
+        if self.is_unlisted {
+            fleet.draining.insert(self.me);
+        }
         let mut entry = self.entry.clone();
         entry.process.services = fleet.served_by(self.me, &[]).iter().map(ToString::to_string).collect();
         fleet.machines.insert(self.me, entry);
@@ -155,7 +168,8 @@ impl<'a> Listed<'a> {
     async fn read_file(&mut self) -> anyhow::Result<()> {
         let path = self.source.path.clone();
         let file = spawn_blocking(move || FleetFile::read(&path)).await??;
-        ensure!(file.machines.contains(&self.me), "the new one does not list {}: stop this process", self.me);
+        self.is_unlisted = !file.machines.contains(&self.me);
+        ensure!(!self.is_unlisted, "the new one does not list {}, so it takes no new flows: stop it", self.me);
         ensure!(file.fits_roster(), "the new one needs a cluster: first add only `cluster`, and wait for the move");
         if file != self.source.file {
             tracing::info!("follows the new {}", self.source.path.display());
@@ -166,6 +180,7 @@ impl<'a> Listed<'a> {
 
     async fn on_order(&mut self, change: &Change) -> anyhow::Result<()> {
         ensure!(*change != Change::Remove, "it runs: stop it first");
+        ensure!(!self.is_unlisted, "its file does not list it: stop it");
         let mut fleet = self.plan().fleet;
         change.apply(&mut fleet, self.me)?;
         let orders = Orders::of(&fleet, self.me);

@@ -10,7 +10,8 @@
 //!
 //! **Why a flow is open at one host of a view**, after the steps of the [main argument](super):
 //!
-//! 10. No view has the revision right after another. So its trackers start anew, and recall from all its hosts.
+//! 10. No view has the revision right after another. So its trackers start anew, and recall from all its hosts. Two leaders make the same
+//!     revision only while their files list different machines, and a member that has the other's view then gets a new one at once.
 //! 11. A host answers the recall of a view only while it has that view, and nothing that a machine outside the view sends about flows counts.
 //! 12. A view names one *parent*. A host that comes from any other view first hears of a fleet that lacks it, and gives up its flows (5).
 //!     The hosts that keep theirs were all in the parent, where no two had the same flow.

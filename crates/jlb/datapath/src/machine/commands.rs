@@ -30,7 +30,7 @@ pub(crate) enum Command {
     Sampled(Sample),
     /// Whether the health check with this name passes.
     Checked(String, bool),
-    Repaired(anyhow::Result<(Applied, Devices)>),
+    Repaired(Box<anyhow::Result<(Applied, Devices)>>),
     /// The addresses that have a route to announce, or why none has.
     Announced(Result<BTreeSet<IpAddr>, String>),
     Probed(ServiceAddress, Probe),
@@ -72,7 +72,7 @@ impl RunningRoles {
             }
             Command::Repaired(repaired) => {
                 if let Some(network) = &mut self.kernel.network {
-                    network.on_repaired(repaired);
+                    network.on_repaired(*repaired);
                 }
                 self.decide_routes();
             }

@@ -281,9 +281,11 @@ impl Network {
 
     fn faults(&self) -> Vec<String> {
         let refused = self.applied.refused.iter().map(|(service, owner)| {
-            format!("cannot serve {service}: it is the address of {owner}. Give the service an address of its own")
+            format!("cannot serve {service}: it is the address of {owner}. Give the service an address of its own, or stop the program that has this one, such as keepalived")
         });
-        self.applied.faults.iter().cloned().chain(refused).collect()
+        let home = &self.devices.home;
+        let unplugged = (home.is_ethernet && !home.has_carrier).then(|| format!("has no carrier on {}", home.name));
+        self.applied.faults.iter().cloned().chain(refused).chain(unplugged).collect()
     }
 
     fn open_doors(&mut self) {

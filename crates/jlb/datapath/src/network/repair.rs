@@ -41,7 +41,7 @@ pub(crate) async fn repair(mut setups: watch::Receiver<Setup>, commands: mpsc::S
         if let Some((applied, _)) = repaired.as_ref().ok().filter(|(it, _)| !it.added.is_empty() && !is_own_change) {
             tracing::warn!("the network has changed, so this was set up: ip {}", applied.added.join("; ip "));
         }
-        commands.send(Command::Repaired(repaired)).await.ok()?;
+        commands.send(Command::Repaired(Box::new(repaired))).await.ok()?;
     }
 }
 

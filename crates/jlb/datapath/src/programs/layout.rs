@@ -1,4 +1,4 @@
-//! The keys and values of the maps, as `bpf/jlb.bpf.c` has them. A change of a pinned one needs a new [`VERSION`],
+//! The keys and values of the maps, as `bpf/layout.h` has them. A change of a pinned one needs a new [`VERSION`],
 //! except in the next hop of `struct host`, which each process forgets at its start.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

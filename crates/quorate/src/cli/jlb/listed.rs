@@ -49,18 +49,23 @@ pub(super) async fn status(file: &FleetFile) -> anyhow::Result<Status> {
 
 fn problems(file: &FleetFile, views: &Views) -> Vec<String> {
     let mut problems = Vec::new();
-    let members = |view: &StoredFleet| {
-        let members = view.machines.iter().filter(|(_, machine)| !machine.process.roles.is_empty());
-        Vec::from_iter(members.map(|(address, _)| address.to_string())).join(" with ")
-    };
+    let members = |view| Vec::from_iter(members_of(view).map(|address| address.to_string())).join(" with ");
     let parts = Vec::from_iter(BTreeSet::from_iter(views.values().map(members).filter(|part| !part.is_empty())));
     if parts.len() > 1 {
         problems.push(format!("the fleet is split, and each part goes on alone: {}", parts.join("; ")));
+    }
+    let unlisted = views.values().flat_map(members_of).filter(|address| !file.machines.contains(address));
+    for address in BTreeSet::from_iter(unlisted) {
+        problems.push(format!("{address} is in the fleet, and not in this file: stop it, or add it to `machines`"));
     }
     for (address, _) in views.iter().filter(|(_, view)| view.services != file.services) {
         problems.push(format!("{address} has other services than this file: copy the same file to all machines"));
     }
     problems
+}
+
+fn members_of(view: &StoredFleet) -> impl Iterator<Item = IpAddr> {
+    view.machines.iter().filter(|(_, machine)| !machine.process.roles.is_empty()).map(|(address, _)| *address)
 }
 
 pub(super) async fn way(file: &FleetFile, client: SocketAddr) -> Way {
@@ -70,7 +75,7 @@ pub(super) async fn way(file: &FleetFile, client: SocketAddr) -> Way {
 /// A machine keeps its own drain and settings. Only a removal goes to the others, which stop waiting for the machine.
 pub(super) async fn change(file: &FleetFile, change: Change, subject: IpAddr) -> anyhow::Result<Changed> {
     let fleet = file.fleet();
-    let mut views = if change == Change::Remove {
+    let views = if change == Change::Remove {
         views(&fleet).await?
     } else {
         ensure!(
@@ -81,7 +86,11 @@ pub(super) async fn change(file: &FleetFile, change: Change, subject: IpAddr) ->
         Views::from([(subject, view_of(&fleet, subject).await.with_context(advice)?)])
     };
     if change == Change::Remove {
-        ensure!(views.remove(&subject).is_none(), "{subject} runs: stop it first, and then take it out of the file");
+        let is_member = views.values().flat_map(members_of).any(|address| address == subject);
+        ensure!(
+            !is_member && !views.contains_key(&subject),
+            "{subject} runs: stop it first, and then take it out of the file"
+        );
         let is_known = views.values().any(|view| view.machines.contains_key(&subject));
         ensure!(is_known, "the fleet has no machine {subject}: `quorate jlb status` lists them");
     }

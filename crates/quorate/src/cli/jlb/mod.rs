@@ -195,14 +195,24 @@ async fn command(remote: &Remote, command: JlbCommand, path: &Path, file: Option
                 "the secret is in the file: add the new one as `other_secret` on all machines, swap the two, and remove the old one"
             )
         }
-        JlbCommand::Status => status::status(remote, &authority.status().await?),
+        JlbCommand::Status => {
+            let mut status = authority.status().await?;
+            if let Some(file) = file.filter(|file| listed.is_none() && !file.services.is_empty())
+                && requests::read(remote).await?.services != file.services
+            {
+                let problem =
+                    "has other services than the cluster, whose own count: `quorate jlb apply` writes them there";
+                status.problems.push(format!("{} {problem}", path.display()));
+            }
+            status::status(remote, &status)
+        }
         JlbCommand::Flow { client } => status::flow(remote, &authority.way(client).await?),
         JlbCommand::Drain { host, deadline } => {
             let deadline_ms = deadline.map(|within| clock::wall_ms().saturating_add(within.as_millis() as u64));
             let changed = authority.change(Change::Drain { deadline_ms }, host).await?;
             let end = match deadline {
                 Some(within) => format!(", and ends those that it still has in {}", duration::format(within)),
-                None => "; it is idle when `quorate jlb status` shows 0 flows".to_owned(),
+                None => "; it is idle when `quorate jlb status` shows 0 flows for its host agent".to_owned(),
             };
             remote.output.say(&changed, format!("{host} gets no new flows{end}"))
         }

@@ -19,7 +19,9 @@ pub(super) fn status(remote: &Remote, status: &Status) -> anyhow::Result<()> {
         let missing = status.missing.iter().map(|host| {
             format!("{host} may only be cut off, so no lost connection is reset. If it is gone, say `quorate jlb remove {host}`")
         });
-        let notes = machines.iter().flat_map(notes).chain(missing).chain(problems.iter().cloned());
+        let unheld = services.iter().filter(|row| row.name.is_some() && row.announced_by > 0 && row.held_by.is_empty());
+        let unheld = unheld.map(|row| format!("no machine holds the address of {}: routers must send it here", row.service));
+        let notes = machines.iter().flat_map(notes).chain(missing).chain(unheld).chain(problems.iter().cloned());
         let notes = Vec::from_iter(notes.map(Line::from));
         if !notes.is_empty() {
             lines.push("".into());
@@ -89,7 +91,8 @@ fn cells(row: &MachineRow) -> Vec<String> {
         roles,
         report.path.clone().unwrap_or_default(),
         row.state.clone(),
-        report.flows.values().map(u64::to_string).collect::<Vec<_>>().join(","),
+        Vec::from_iter(row.process.roles.iter().filter_map(|role| report.flows.get(role)).map(u64::to_string))
+            .join(","),
         report.load.map(|load| format!("{load}{limit}")).unwrap_or_default(),
         report.weight.map(|weight| weight.to_string()).unwrap_or_default(),
         report.load.map(|_| report.rejected.to_string()).unwrap_or_default(),
