@@ -60,6 +60,7 @@ STEPS = (
     Step("install", 1800, "run install", lane=Lane.NETWORK),
     Step("deny", 1800, "run deny", inputs.manifests, lane=Lane.NETWORK),
     Step("python", 600, "bash clients/python/check.sh", inputs.python, lane=Lane.NETWORK),
+    Step("typescript", 600, "bash clients/typescript/check.sh", inputs.under("clients/typescript"), lane=Lane.NETWORK),
     Step("selection", 120, "python3 .ci/test_selection.py", inputs.under(".ci", "tests", "conformance"), lane=Lane.NETWORK),
     Step("console", 600, "bash console/check.sh", inputs.under("console", "crates/api/console"), lane=Lane.NETWORK),
     Step("build", 3000, "cargo build --release"),
@@ -98,7 +99,7 @@ SUITES = (
 )
 
 #: `quick` adds end-to-end tests to these steps.
-QUICK = ("fmt", "install", "deny", "python", "selection", "size", "tidy", "tests", "clippy")
+QUICK = ("fmt", "install", "deny", "python", "typescript", "selection", "size", "tidy", "tests", "clippy")
 
 
 def long_tests(name: str, limit_s: int, arguments: str, after: tuple[Lane, ...] = ()) -> Step:
