@@ -11,9 +11,14 @@ import { Lease, type LeaseOptions } from "./lease.js";
 import { Lock, type LockOptions } from "./lock.js";
 import { Login } from "./login.js";
 import type { WorkerOptions } from "./shift.js";
+import { Target, type TargetOptions } from "./target.js";
 import { commit, deletePrefix, type Operation, type Outcome, type Transaction } from "./transaction.js";
 import { Watch, type WatchOptions } from "./watch.js";
 import { Worker } from "./worker.js";
+import type { App } from "./workflows/app.js";
+import type { Arguments, Workflow } from "./workflows/definitions.js";
+import { Handle, type StartOptions } from "./workflows/handle.js";
+import { type ServeOptions, serve } from "./workflows/worker.js";
 
 /** Where a cluster is looked for if neither the program nor `QUORATE_ENDPOINTS` names one. */
 const DEFAULT_ENDPOINTS = "127.0.0.1:2379";
@@ -142,9 +147,40 @@ export class Client implements AsyncDisposable {
     return observe(this.#nodes, name, options);
   }
 
+  /**
+   * Makes the server at `address` a target of a service of the proxy, until it leaves. Call this once the server listens.
+   * Only this first registration can fail; afterwards the target waits out outages and lost leases.
+   */
+  register(service: string, address: string, options: TargetOptions = {}): Promise<Target> {
+    return Target.register(this.#nodes, service, address, options);
+  }
+
   /** A worker for the activities of workflows. */
   worker(options: WorkerOptions = {}): Worker {
     return new Worker(this.#nodes, options);
+  }
+
+  /**
+   * Registers the workflows of an app and does their tasks, until `signal` is aborted, or without one until SIGINT or
+   * SIGTERM. Then it finishes the steps that have begun. It waits out outages, and rejects with `Refused`.
+   */
+  serve(app: App, options: ServeOptions = {}): Promise<void> {
+    return serve(this.#nodes, app, options);
+  }
+
+  /** Starts an execution of a workflow or of any state machine, or finds the one that has this name and this input. */
+  start<Input, Result>(
+    workflow: Workflow<Input, Result>,
+    ...rest: Arguments<Input, StartOptions>
+  ): Promise<Handle<Result>>;
+  start<Result = unknown>(workflow: string, input?: unknown, options?: StartOptions): Promise<Handle<Result>>;
+  start(workflow: Workflow | string, input?: unknown, options: StartOptions = {}): Promise<Handle> {
+    return Handle.start(this.#nodes, workflow, input, options);
+  }
+
+  /** The handle of the execution with this name. Nothing is asked yet. */
+  execution<Result = unknown>(workflow: Workflow<never, Result> | string, name: string): Handle<Result> {
+    return new Handle(this.#nodes, workflow, name);
   }
 
   /**

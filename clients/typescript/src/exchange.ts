@@ -27,12 +27,16 @@ export interface Assignment {
   redelivered: boolean;
 }
 
-/** `gone` says that the task is over, and `unknown` that the report has to be sent again. */
-export type Receipt = "accepted" | "gone" | "unknown";
+/** `decided` says that the report's decision counts too, and `gone` that the task is over. */
+export type LastReceipt = "accepted" | "decided" | "gone";
+/** `unknown` says that the report has to be sent again. */
+export type Receipt = LastReceipt | "unknown";
 
 /** The members of a request that say which tasks it asks for, such as `activities`. */
 export interface Wanted {
   readonly activities?: readonly string[];
+  /** Each is `WORKFLOW/BUILD`. */
+  readonly builds?: readonly string[];
   readonly [member: string]: unknown;
 }
 
@@ -47,17 +51,16 @@ export interface Exchanged<Task> {
 /** Sends the requests of one worker. */
 export class Exchange<Task extends Assignment> {
   readonly #nodes: Nodes;
-  readonly #activities: readonly string[];
-  /** The members that each request for tasks has, as JSON without its braces. */
-  readonly #wish: string;
+  readonly #role: { readonly wanted: Wanted };
+  readonly #workerName: string;
   readonly #warn: (message: string) => void;
   #isOutageTold = false;
   #isAbsenceTold = false;
 
-  constructor(nodes: Nodes, wanted: Wanted, workerName: string, warn: (message: string) => void) {
+  constructor(nodes: Nodes, role: { readonly wanted: Wanted }, workerName: string, warn: (message: string) => void) {
     this.#nodes = nodes;
-    this.#activities = wanted.activities ?? [];
-    this.#wish = JSON.stringify({ ...wanted, workerName }).slice(1, -1);
+    this.#role = role;
+    this.#workerName = workerName;
     this.#warn = warn;
   }
 
@@ -78,19 +81,21 @@ export class Exchange<Task extends Assignment> {
 
   async #ask(reports: readonly string[], tasksMax: number): Promise<Exchanged<Task>> {
     const waitMs = reports.length ? 0 : POLL_WAIT_MS;
-    // Reports alone need no right. So they arrive also after a refusal.
-    const wish = tasksMax ? `,"waitMillis":${waitMs},${this.#wish}` : "";
-    const body = `{"reports":[${reports.join(",")}],"maxTasks":${tasksMax}${wish}}`;
+    const { wanted } = this.#role;
+    const { activities = [], builds } = wanted;
+    // Reports alone need no right, so they arrive also after a refusal. But a decision counts only beside its build.
+    const wish = tasksMax ? { ...wanted, waitMillis: waitMs, workerName: this.#workerName } : { builds };
+    const body = `{"reports":[${reports.join(",")}],${JSON.stringify({ maxTasks: tasksMax, ...wish }).slice(1)}`;
     const answer = await this.#nodes.request("POST", EXCHANGE_PATH, { body, timeoutMs: ANSWER_WITHIN_MS + waitMs });
     if (answer.status === 404 && !reports.length && isAbsence(answer.body)) {
-      this.#tellMissing(this.#activities.length ? this.#activities.join(", ") : refusal(answer));
+      this.#tellMissing(activities.length ? activities.join(", ") : refusal(answer));
       await pause(ABSENCE_PAUSE_MS);
       return { receipts: [], tasks: [] };
     }
     if (answer.status !== 200 && answer.status < 500) throw errorOf(answer);
     if (answer.status !== 200 || !isExchanged<Task>(answer.body)) throw new Unreachable(refusal(answer));
     const { missing = [] } = answer.body;
-    if (missing.length) this.#tellMissing(missing.map((at) => this.#activities[at]).join(", "));
+    if (missing.length) this.#tellMissing(missing.map((at) => activities[at]).join(", "));
     return answer.body;
   }
 

@@ -53,6 +53,8 @@ export interface RequestOptions extends CallOptions {
   headers?: Record<string, string>;
   /** How long each node may take. Default: 5,000. */
   timeoutMs?: number;
+  /** Says that it does no harm if the request is done twice. So the next node is asked when one falls silent. */
+  idempotent?: boolean;
 }
 
 /** The nodes of a cluster. The first one that answers is asked, and stays the first as long as it does. */
@@ -83,7 +85,7 @@ export class Nodes {
     const idHeader = OPERATION_ID.find(([begin]) => path.startsWith(begin))?.[1];
     const hasId = idHeader !== undefined && idHeader in headers;
     if (isRead || hasId || idHeader === undefined) {
-      const mayRepeat = isRead || hasId || HARMLESS.some((begin) => path.startsWith(begin));
+      const mayRepeat = options.idempotent || isRead || hasId || HARMLESS.some((begin) => path.startsWith(begin));
       const { answer } = await this.#askInTurn({ ...message, mayRepeat });
       return answer;
     }

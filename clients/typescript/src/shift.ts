@@ -16,7 +16,15 @@
 // No report waits for a timer. Those of one turn of the event loop share a request, so requests grow with the load.
 
 import { hostname } from "node:os";
-import { type Assignment, Exchange, type Exchanged, OUTAGE_PAUSE_MS, type Receipt, type Wanted } from "./exchange.js";
+import {
+  type Assignment,
+  Exchange,
+  type Exchanged,
+  type LastReceipt,
+  OUTAGE_PAUSE_MS,
+  type Receipt,
+  type Wanted,
+} from "./exchange.js";
 import type { Nodes } from "./failover.js";
 import { Standby } from "./standby.js";
 
@@ -37,6 +45,7 @@ const NEVER = Number.POSITIVE_INFINITY;
 
 /** A kind of worker. `Task` is a member of an answer's `tasks`, and `Report` has the members beside `taskToken`. */
 export interface Role<Task extends Assignment, Report extends object> {
+  /** It is read for each request. */
   readonly wanted: Wanted;
   /** Does a task, and returns its final report. A rejection is a bug: it stops the shift, and the task times out. */
   perform(task: Task, claim: Claim): Promise<Report>;
@@ -44,7 +53,7 @@ export interface Role<Task extends Assignment, Report extends object> {
    * Called once for each report of `perform`, before the tasks that came with the receipt begin. Another request may
    * bring tasks sooner. `gone` does not prove that the report was ignored: an earlier copy of it may have arrived.
    */
-  onReceipt?(task: Task, report: Report, receipt: "accepted" | "gone"): void;
+  onReceipt?(task: Task, report: Report, receipt: LastReceipt): void;
 }
 
 /** The shift's hold on a task. */
@@ -120,7 +129,7 @@ export class Shift<Task extends Assignment, Report extends object> {
     this.#nodes = nodes;
     this.#role = role;
     this.#options = withDefaults(options);
-    this.#exchange = new Exchange(nodes, role.wanted, this.#options.name, this.#options.warn);
+    this.#exchange = new Exchange(nodes, role, this.#options.name, this.#options.warn);
     this.#standby = new Standby(nodes);
   }
 
@@ -236,7 +245,7 @@ export class Shift<Task extends Assignment, Report extends object> {
     if (this.#open.get(open.task.taskToken) !== open) return; // its `perform` has rejected
     const { stage } = open;
     const now = performance.now();
-    if (receipt !== "accepted" && receipt !== "gone") {
+    if (receipt !== "accepted" && receipt !== "decided" && receipt !== "gone") {
       open.dueAt = now + OUTAGE_PAUSE_MS;
     } else if (receipt === "accepted" && !isFinal) {
       open.dueAt = stage.is === "returned" ? now : now + this.#options.heartbeatMs;
@@ -283,7 +292,7 @@ export class Shift<Task extends Assignment, Report extends object> {
     if (open.dueAt !== NEVER) open.dueAt = performance.now();
   }
 
-  #tellReceipt(task: Task, report: Report, receipt: "accepted" | "gone"): void {
+  #tellReceipt(task: Task, report: Report, receipt: LastReceipt): void {
     try {
       this.#role.onReceipt?.(task, report, receipt);
     } catch (error) {

@@ -1,0 +1,192 @@
+// One run of a workflow's function. It is given outcomes, and says what it has done with them: a *decision*.
+//
+// The function gets one outcome at a time, and runs until it waits after each. A replay gives it the outcomes of the
+// journal in the same way, and compares its commands with those of the journal.
+
+import { randomUUID } from "node:crypto";
+import { Differs, describeCommand, describeEnding, hasAll } from "./difference.js";
+import { failureIn, StepFailed } from "./failures.js";
+import type { Payloads } from "./payloads.js";
+import type { Asked, Decision, Ending, Entry, Outcome } from "./protocol.js";
+import { isSettling, settle } from "./settle.js";
+
+/** How many commands the engine lets be open. Further ones wait here. */
+const OPEN_MAX = 1000;
+/** A decision takes no further command once it has so many characters of them. */
+const COMMAND_CHARS_MAX = 128 << 10;
+
+/** What the function has asked for. */
+export interface Command extends Asked {
+  readonly state: string;
+  /** A worker of the build does a `step`. A `lock` stays open after its outcome. The input of a `timer` may change. */
+  readonly kind?: "step" | "lock" | "timer";
+  /** It must not throw. */
+  readonly onOutcome: (outcome: Outcome) => void;
+  /** Once it is sent. */
+  number?: number;
+}
+
+export type End = { output: string } | { nextInput: string } | { thrown: unknown };
+
+/** The function in memory, as it is after `length` decisions. */
+export class Run {
+  readonly id: string;
+  /** The id of the last decision, or else of the run. */
+  last: string;
+  length = 0;
+  /** The time of the present decision, in milliseconds since 1970. */
+  nowMs = 0;
+  isReplaying = false;
+  /** What the function has shown since the last decision, as JSON. */
+  shown: string | undefined;
+  readonly #payloads: Payloads;
+  /** Until it is called. */
+  #main: ((run: Run) => Promise<string>) | undefined;
+  #end: End | undefined;
+  readonly #unsent = new Set<Command>();
+  readonly #open = new Map<number, Command>();
+  #cancels: number[] = [];
+  #sentCount = 0;
+
+  /** `main` returns the output as JSON. It is called with the first decision. */
+  constructor(id: string, payloads: Payloads, main: (run: Run) => Promise<string>) {
+    this.id = id;
+    this.last = id;
+    this.#payloads = payloads;
+    this.#main = main;
+  }
+
+  ask(command: Command): void {
+    if (this.#isInTurn()) this.#unsent.add(command);
+  }
+
+  /** The function wants no outcome of the command, or gives its lock back. */
+  cancel(command: Command): void {
+    if (!this.#isInTurn()) return;
+    if (command.number === undefined) this.#unsent.delete(command);
+    else if (this.#open.delete(command.number)) this.#cancels.push(command.number);
+  }
+
+  /** Only the first end counts. */
+  end(end: End): void {
+    if (this.#isInTurn()) this.#end ??= end;
+  }
+
+  /** Whether no other step is open, whose worker could decide at the same time. */
+  waitsOnlyForStep(number: number): boolean {
+    for (const command of this.#open.values()) {
+      if (command.kind === "step" && command.number !== number) return false;
+    }
+    return this.#open.has(number);
+  }
+
+  /** Rejects with what the function has thrown, unless that is a `Failure`. A restart goes to `newestBuild`. */
+  async decide(timeMs: number, outcomes: Outcome[], build: string, newestBuild: string): Promise<Decision> {
+    this.isReplaying = false;
+    const time = Math.max(timeMs, this.nowMs);
+    const taken = await this.#advance(time, outcomes);
+    const decision: Decision = { id: randomUUID(), after: this.last, build, time, outcomes: taken, state: this.shown };
+    if (this.#end) return { ...decision, end: endingOf(this.#end, newestBuild) };
+    decision.cancels = this.#cancels;
+    decision.commands = [];
+    let chars = 0;
+    for (const command of this.#unsent) {
+      if (this.#open.size >= OPEN_MAX || chars >= COMMAND_CHARS_MAX) break;
+      const { name, state, input } = command;
+      decision.commands.push({ name, state, input });
+      chars += state.length + input.length;
+      this.#send(command);
+    }
+    decision.more = this.#unsent.size > 0;
+    this.#count(decision.id);
+    return decision;
+  }
+
+  /** Takes the next decision of the journal. Rejects with `Differs`, or with what the function has thrown. */
+  async replay(entry: Entry): Promise<void> {
+    this.isReplaying = true;
+    const taken = await this.#advance(entry.time, entry.outcomes);
+    if (this.#end) {
+      const journal = entry.commands.length ? describeCommand(entry.commands[0]) : "goes on";
+      throw new Differs(this.#sentCount, journal, describeEnding(endingOf(this.#end, "")));
+    }
+    const unsent = this.#unsent.values();
+    for (const asked of entry.commands) {
+      const command = unsent.next().value;
+      if (!command || !this.#agrees(asked, command)) {
+        throw new Differs(this.#sentCount, describeCommand(asked), describeCommand(command));
+      }
+      this.#send(command);
+    }
+    if (this.#unsent.size && !entry.more) {
+      throw new Differs(this.#sentCount, describeCommand(undefined), describeCommand(unsent.next().value));
+    }
+    const [before, now] = [entry.cancels, this.#cancels].map((numbers) => numbers.toSorted((a, b) => a - b).join(", "));
+    if (before !== now || taken.length < entry.outcomes.length) {
+      throw new Differs(this.#sentCount, `cancels the commands [${before}]`, `cancels [${now}]`);
+    }
+    this.#count(entry.id);
+  }
+
+  /** Returns the commands whose outcomes the function has taken. */
+  async #advance(timeMs: number, outcomes: Outcome[]): Promise<number[]> {
+    this.nowMs = timeMs;
+    const main = this.#main;
+    this.#main = undefined;
+    if (main) await settle(this, () => void this.#call(main));
+    const taken: number[] = [];
+    for (const outcome of outcomes) {
+      const command = this.#open.get(outcome.command);
+      if (!command || this.#end) continue; // an earlier outcome has made the function cancel it
+      if (command.kind !== "lock" || outcome.output === undefined) this.#open.delete(outcome.command);
+      taken.push(outcome.command);
+      await settle(this, () => command.onOutcome(outcome));
+    }
+    return taken;
+  }
+
+  async #call(main: (run: Run) => Promise<string>): Promise<void> {
+    try {
+      this.end({ output: await main(this) });
+    } catch (thrown) {
+      this.end({ thrown });
+    }
+  }
+
+  /** A function that something else has woken could not be replayed. So its next decision parks the execution. */
+  #isInTurn(): boolean {
+    if (isSettling(this)) return true;
+    this.#end ??= {
+      thrown: new Error("a workflow may await only its context: timers, files and sockets belong into steps"),
+    };
+    return false;
+  }
+
+  #send(command: Command): void {
+    command.number = this.#sentCount++;
+    this.#unsent.delete(command);
+    this.#open.set(command.number, command);
+  }
+
+  #count(decisionId: string): void {
+    this.last = decisionId;
+    this.length++;
+    this.#cancels = [];
+    this.shown = undefined;
+  }
+
+  #agrees(asked: Asked, command: Command): boolean {
+    if (asked.name !== command.name) return false;
+    return command.kind === "timer" || hasAll(asked.input, command.input, this.#payloads);
+  }
+}
+
+/** Throws a bug. */
+function endingOf(end: End, newestBuild: string): Ending {
+  if ("output" in end) return end;
+  if ("nextInput" in end) return { restart: { input: end.nextInput, build: newestBuild } };
+  const failure = failureIn(end.thrown);
+  if (!failure) throw end.thrown;
+  const [error, cause] = [String(failure.error).toWellFormed(), String(failure.cause).toWellFormed()];
+  return { failure: { error, cause, uncaught: failure instanceof StepFailed } };
+}
