@@ -1,0 +1,194 @@
+"""Workflows as code, in TypeScript, on real nodes and on the engine of tests. Their code is in clients/typescript/test/engine and in the manual."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+from decimal import Decimal
+
+import pytest
+import quorate
+import quorate.aio
+from manual.pages import fences
+from rig import PATIENCE_S, ROOT, Cluster, Process, run, until
+from rig.programs import typescript_client
+
+from .databases import BALANCE, PROGRAMS, Database, settings
+
+ENGINE = ROOT / "clients/typescript/test/engine"
+pytestmark = pytest.mark.needs("node", "npm")
+
+
+@pytest.fixture(scope="module", autouse=True)
+def package():
+    return typescript_client()
+
+
+@pytest.fixture(scope="module")
+def cluster(binary, module_folder):
+    return Cluster(binary, module_folder).up()
+
+
+@pytest.fixture(scope="module")
+def client(cluster):
+    return quorate.Client(cluster.endpoints)
+
+
+@pytest.fixture
+def worker(cluster, folder):
+    return start_worker(cluster, folder)
+
+
+@pytest.fixture(scope="module")
+def examples(package, module_folder):
+    """A folder outside the checkout, in which the package is installed and the examples of the manual are compiled."""
+    home = module_folder / "examples"
+    home.mkdir()
+    (home / "package.json").write_text('{"type": "module"}')
+    archive = run("npm", "pack", "--ignore-scripts", "--silent", package, cwd=home)
+    run("npm", "install", "--offline", "--no-audit", "--no-fund", f"./{archive}", cwd=home)
+    for page in (ROOT / "docs/start/shop.md", package / "README.md"):
+        for _, fence, text in fences(page):
+            if name := re.fullmatch(r"ts file=(\S+)", fence):
+                (home / name[1]).write_text(text + "\n")
+    options = {"strict": True, "module": "NodeNext", "rewriteRelativeImportExtensions": True, "erasableSyntaxOnly": True}
+    types = {"types": ["node"], "typeRoots": [str(package / "node_modules/@types")]}
+    (home / "tsconfig.json").write_text(json.dumps({"compilerOptions": {**options, **types}}))
+    run(package / "node_modules/.bin/tsc", cwd=home)
+    return home
+
+
+def start_node(cluster, log, file, **variables):
+    return Process(log).spawn("node", file, environment={"QUORATE_ENDPOINTS": cluster.endpoints, **variables})
+
+
+def start_worker(cluster, folder, build="one"):
+    def is_current(workflow):
+        answer = quorate.Client(cluster.endpoints).request("GET", f"/v1/workflows/{workflow}/builds")[1]
+        return any(it["build"] == build and it["current"] for it in answer.get("builds", []))
+
+    worker = start_node(cluster, folder / f"{build}.log", ENGINE / "worker.js", QUORATE_BUILD=build)
+    worker.wait_until(f"{build} is current", lambda: is_current("changing") and is_current("secret"))
+    return worker
+
+
+def parked(handle):
+    return until("it is parked", lambda: handle.describe().get("compensation", {}).get("reason"))
+
+
+def test_two_steps_survive_a_kill_of_the_worker_between_them(cluster, client, folder, worker):
+    handle = client.start("twoSteps", name="killed")
+    drawn = until("the first step is done", handle.state)
+    pid = worker.pid
+    worker.kill()
+    second = start_worker(cluster, folder)
+    handle.signal("go")
+    assert handle.result(PATIENCE_S) == [pid, second.pid, drawn]
+    assert [client.entry(f"killed/{key}").version for key in ("first", "second")] == [1, 1]
+    assert second.stop() == 0
+
+
+def test_a_step_takes_one_commit_and_many_run_in_parallel(cluster, client, worker):
+    def commits():
+        return sum(node.metric("quorate_workflow_steps_total") for node in cluster)
+
+    before = commits()
+    assert client.start("count", 200).result(PATIENCE_S) == 200
+    # Beside the steps: the start, the first decision and its claim, and on a busy machine some heartbeats.
+    assert commits() - before < 260
+    assert client.start("spread", 100).result(PATIENCE_S) == 100 * 101 // 2
+
+
+def test_a_failure_undoes_the_steps_before_it(client, worker):
+    with pytest.raises(quorate.ExecutionFailed, match="Closed: not yet"):
+        client.start("saga", name="fails").result(PATIENCE_S)
+    assert client.get("fails/step/undone") == b"%d %b" % (worker.pid, client.get("fails/step"))
+
+
+def test_races_timeouts_children_locks_and_tasks(client, worker):
+    handle = client.start("mixed", name="race")
+    assert handle.result(PATIENCE_S) == [None, True, "Closed", True]
+    assert handle.describe()["labels"] == {"lost": "child"}
+    with pytest.raises(quorate.ExecutionFailed, match="ABORTED"):
+        client.execution("twoSteps", "race-child").result(PATIENCE_S)
+
+
+def test_handles(cluster, worker):
+    run("node", ENGINE / "handles.js", environment={"QUORATE_ENDPOINTS": cluster.endpoints})
+
+
+def test_python_and_typescript_call_each_other_and_share_a_codec(cluster, worker):
+    class Reverser:
+        def encode(self, data):
+            return data[::-1]
+
+        decode = encode
+
+    app = quorate.App(build="one", codec=Reverser())
+    numbers = [Decimal("0.10000000000000000001"), Decimal(2**70)]
+
+    @app.workflow
+    async def in_python(ctx: quorate.Context, given: list[Decimal]) -> list[Decimal]:
+        return [*given, await ctx.child("count", 3)]
+
+    # It stands for the workflow in TypeScript, and gives its data their types and the codec.
+    @quorate.App(codec=Reverser()).workflow
+    async def secret(ctx: quorate.Context, given: list[Decimal]) -> list[Decimal]: ...
+
+    async def main():
+        remote = quorate.aio.Client(cluster.endpoints)
+        serving = asyncio.ensure_future(app.serve(remote))
+        try:
+            await asyncio.to_thread(until, "it is registered", lambda: cluster[0].request("GET /v1/workflows/in_python").status == 200)
+            return await (await remote.start(secret, numbers)).result(PATIENCE_S)
+        finally:
+            serving.cancel()
+            await asyncio.wait([serving])
+
+    assert asyncio.run(main()) == [*numbers, 3]
+
+
+def test_code_that_does_not_fit_parks_until_a_redrive_names_a_build_that_does(binary, folder):
+    cluster = Cluster(binary, folder, 1).up()
+    old = start_worker(cluster, folder, "old")
+    handle = quorate.Client(cluster.endpoints).start("changing", name="moves")
+    until("it waits", handle.state)
+    old.kill()
+    start_worker(cluster, folder, "differs")
+    handle.signal("go")
+    assert 'the journal asks for first({"n":1}), and the code asks for other({"n":1})' in parked(handle)
+    start_worker(cluster, folder, "buggy")
+    cluster[0].quorate("workflow", "redrive", "changing:moves", "--build", "buggy")
+    assert re.search(r"TypeError: Cannot set properties.*worker\.js:\d+", parked(handle), re.DOTALL)
+    start_worker(cluster, folder, "fits")
+    cluster[0].quorate("workflow", "redrive", "changing:moves", "--build", "fits")
+    assert handle.result(PATIENCE_S) == ["old", "fits"]
+
+
+def test_rehearsals(binary):
+    run("node", ENGINE / "rehearsals.js", environment={"QUORATE_BINARY": str(binary)})
+
+
+def test_the_examples_of_the_readme(binary, cluster, examples):
+    assert run("node", examples / "travel.js", environment={"QUORATE_ENDPOINTS": cluster.endpoints}) == "3 nights in Rome"
+    run("node", examples / "trip.test.js", environment={"QUORATE_BINARY": str(binary)})
+
+
+@pytest.mark.needs(str(PROGRAMS / "postgres"))
+def test_the_shop_keeps_its_balances(binary, folder, examples):
+    bank, ledger = Database(folder / "bank"), Database(folder / "ledger")
+    for database in (bank, ledger):
+        database.ask("ALTER TABLE account ALTER balance TYPE numeric")
+    cluster = Cluster(binary, folder, 1, settings=settings(bank=bank.address, ledger=ledger.address)).up()
+    client = quorate.Client(cluster.endpoints)
+    shop = start_node(cluster, folder / "shop.log", examples / "shop.js")
+    shop.wait_until("it is registered", lambda: cluster[0].request("GET /v1/workflows/checkout").status == 200)
+
+    assert run("node", examples / "order.js", environment={"QUORATE_ENDPOINTS": cluster.endpoints}) == "parcel 1"
+    with pytest.raises(quorate.ExecutionFailed, match="TooHeavy"):
+        client.start("checkout", {"id": "2", "buyer": 1, "item": "piano", "total": 900}).result(PATIENCE_S)
+    assert [client.get(key) for key in ("reserved/1", "reserved/2")] == [b"sofa", None]
+    balances = [database.ask("SELECT balance FROM account WHERE id = 1") for database in (bank, ledger)]
+    assert balances == [BALANCE - Decimal("1200.1"), BALANCE + Decimal("1200.1")]
+    assert len((examples / "shop.ts").read_text().splitlines()) < 59
