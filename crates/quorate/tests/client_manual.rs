@@ -45,6 +45,15 @@ async fn keys_transactions_watches_and_leases(client: Client) -> Result<(), Erro
 }
 
 #[expect(dead_code, reason = "it only has to compile")]
+async fn handles(client: Client) -> Result<(), Error> {
+    let loans = client.workflow::<u64, String>("loan");
+    let loan = loans.start_named("ticket-7", &500).await?;
+    loan.signal("approved", &true).await?;
+    println!("{}", loan.result().await?);
+    Ok(())
+}
+
+#[expect(dead_code, reason = "it only has to compile")]
 async fn tls_and_users(nodes: Vec<String>, password: &str) -> anyhow::Result<()> {
     let tls = TlsOptions { cacert: Some("ca.crt".into()), ..TlsOptions::default() }; // also `cert` and `key`
     let client = Client::new(nodes).secured(Security::default().tls(tls.connector()?).login("app", password));

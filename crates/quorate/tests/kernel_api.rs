@@ -175,6 +175,9 @@ async fn each_openapi_example_is_answered_as_described() {
             if request == "PUT /v1/workflows/nap/aliases/live" {
                 prepare(address, "POST /v1/workflows/nap/versions", &json!({"description": "with refunds"}));
             }
+            if path.ends_with("/journal") {
+                prepare(address, "POST /v1/workflows/checkout/executions", &json!({"name": "first"}));
+            }
             let kinds = &meant(&document, &operation["responses"]["200"])["content"];
             for (kind, described) in kinds.as_object().unwrap_or(&Map::new()) {
                 let example = &described["example"];

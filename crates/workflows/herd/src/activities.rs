@@ -7,7 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_states_language::execution::{ActivityTask, Input, Outage, Refusal, Step, TaskId};
+use quorate_states_language::execution::{ActivityTask, CodeTask, Input, Outage, Refusal, Step, TaskId};
+use quorate_states_language::time::Millis;
 use tokio::sync::oneshot;
 
 use crate::board::Board;
@@ -40,6 +41,10 @@ pub struct Claimed {
     pub operation_id: String,
     /// The `traceparent` for its worker, if its execution is traced.
     pub trace_parent: Option<String>,
+    /// Whether it was claimed before, by a worker that never reported on it.
+    pub is_redelivered: bool,
+    /// For a task of a build, with the time of its execution.
+    pub code: Option<(CodeTask, Millis)>,
 }
 
 /// The result of a claim. The poll that takes a task signs its receipt.
@@ -167,7 +172,8 @@ impl Record {
         worker: Option<String>,
         step: &mut Step<'_>,
     ) -> Result<Claimed, Refusal> {
-        let ActivityTask { input, operation_id } = self.execution.activity(task).ok_or(Refusal::TaskGone)?;
+        let ActivityTask { input, operation_id, was_claimed, code } =
+            self.execution.activity(task).ok_or(Refusal::TaskGone)?;
         if self.holds_back(task, step) {
             return Err(Refusal::TaskGone);
         }
@@ -178,6 +184,8 @@ impl Record {
             input,
             operation_id,
             trace_parent: self.execution.trace_parent_of(task),
+            is_redelivered: was_claimed,
+            code: code.map(|code| (code, step.now)),
         })
     }
 

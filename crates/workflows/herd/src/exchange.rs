@@ -8,6 +8,8 @@
 //! 4. A worker needs time to confirm. So a claim that has used half of its time before the answer is released instead.
 //! 5. A task that kills its worker at once is never confirmed, and would never time out. So a task that is offered again is marked, and
 //!    the worker confirms such a task before it begins.
+//! 6. A report on a task of a build may have a decision. Its commands will have the rights of the execution's author, so it counts only
+//!    if the author sends it.
 //!
 //! Rejected: confirming at the node, as a poll does, because one lost answer would lose many tasks. Rejected: remembering each answer
 //! for a repeated request, because any node may get the repetition, and so each exchange would need one more write.
@@ -19,7 +21,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::future::select_all;
 use futures_util::stream::FuturesUnordered;
-use quorate_states_language::execution::{Input, Refusal, Step, TaskId};
+use quorate_states_language::execution::{Basis, Decision, Input, Refusal, Step, TaskId};
 use quorate_states_language::time::Millis;
 use tokio::runtime::Handle;
 
@@ -50,9 +52,11 @@ const ANSWER_BYTES_MAX: usize = 4 << 20;
 pub struct Exchange {
     /// The name of the worker, for histories.
     pub worker: Option<String>,
+    /// What identifies the sender, as it would the author of a definition.
+    pub user: Option<String>,
     /// What has become of tasks.
     pub reports: Vec<Report>,
-    /// The ARNs of the activities whose tasks the worker does.
+    /// The ARNs of the activities whose tasks the worker does, and the queues of the builds that it serves.
     pub activities: Vec<String>,
     /// How many tasks it has room for.
     pub tasks_max: usize,
@@ -67,6 +71,8 @@ pub struct Report {
     pub token: String,
     /// What has become of the task.
     pub progress: Progress,
+    /// The answer to a decision task, or what the function has done with this result.
+    pub decision: Option<Arc<Decision>>,
 }
 
 /// What has become of a task.
@@ -88,8 +94,10 @@ pub enum Progress {
 /// What has become of a report.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Receipt {
-    /// It counts.
+    /// It counts, without its decision if it has one.
     Accepted,
+    /// It counts, and so does its decision.
+    Decided,
     /// The token names no open task. The task may have ended by an earlier copy of this report.
     Gone,
     /// It may or may not be stored. Send it again.
@@ -103,8 +111,6 @@ pub struct Assignment {
     pub activity: usize,
     /// The task.
     pub task: Claimed,
-    /// Whether it was claimed before, by a worker that never reported on it.
-    pub is_redelivered: bool,
 }
 
 /// The answer to an exchange.
@@ -119,6 +125,7 @@ pub struct Exchanged {
 /// A worker that asks for tasks, and the activities that it serves.
 struct Claimant {
     worker: Option<String>,
+    user: Option<String>,
     activities: Vec<String>,
 }
 
@@ -136,8 +143,8 @@ struct Part {
 /// What the step of a part has done.
 #[derive(Default)]
 struct Done {
-    /// The places of the reports that count.
-    accepted: Vec<usize>,
+    /// The places of the reports that count, with their receipts.
+    accepted: BTreeMap<usize, Receipt>,
     /// The places of the reports for which the step had no room.
     deferred: Vec<usize>,
     claims: Vec<Claim>,
@@ -170,7 +177,7 @@ pub struct Exchanges {
 impl Exchanges {
     /// Applies a worker's reports, and claims its next tasks. Dropping the future loses no task.
     pub async fn exchange(self: &Arc<Self>, exchange: Exchange) -> Exchanged {
-        let Exchange { worker, reports, activities, tasks_max, wait } = exchange;
+        let Exchange { worker, user, reports, activities, tasks_max, wait } = exchange;
         let asked = activities.iter().filter(|_| tasks_max > 0);
         let queues: Vec<Id> = asked.map(Id::of).collect();
         let _pollers: Vec<_> = queues
@@ -178,7 +185,7 @@ impl Exchanges {
             .zip(&activities)
             .map(|(queue, arn)| self.pollers.poller(*queue, arn, worker.clone()))
             .collect();
-        let claimant = Arc::new(Claimant { worker, activities });
+        let claimant = Arc::new(Claimant { worker, user, activities });
         if reports.is_empty() {
             let assignments = self.wait_for_tasks(&claimant, &queues, tasks_max, wait).await;
             return Exchanged { receipts: Vec::new(), assignments };
@@ -274,7 +281,7 @@ impl Exchanges {
             Some((record, Err(_))) => Done { accepted: part.open_tasks(&record), ..Done::default() },
             None => Done::default(),
         };
-        let receipt = |place: &usize| if accepted.contains(place) { Receipt::Accepted } else { Receipt::Gone };
+        let receipt = |place: &usize| accepted.get(place).copied().unwrap_or(Receipt::Gone);
         let places = part.reports.iter().map(|(place, ..)| place).filter(|place| !deferred.contains(place));
         let decided = places.map(|place| (*place, receipt(place))).collect();
         Some((decided, Held { exchanges: self, id, claims }))
@@ -299,7 +306,7 @@ fn hand_over(all_held: Vec<Held>) -> Vec<Assignment> {
     for mut held in all_held {
         let fits = |claim: &mut Claim| {
             // Otherwise a cluster whose commits are slow would never hand out a task.
-            let is_fresh = claim.made.elapsed() < CLAIM_AGE_MAX || claim.assignment.is_redelivered;
+            let is_fresh = claim.made.elapsed() < CLAIM_AGE_MAX || claim.assignment.task.is_redelivered;
             let fits = is_fresh && bytes < ANSWER_BYTES_MAX;
             if fits {
                 bytes += claim.assignment.task.input.len();
@@ -317,7 +324,7 @@ impl Part {
         let (mut all, mut results) = (BTreeMap::<Id, Self>::new(), Vec::new());
         for (place, report) in reports.into_iter().enumerate() {
             let Some((id, task)) = parts(&report.token) else { continue };
-            if !matches!(report.progress, Progress::Running) {
+            if report.is_last() {
                 results.push(id);
             }
             all.entry(id).or_default().reports.push((place, task, report));
@@ -341,36 +348,25 @@ impl Part {
             counted = step.events.len();
             bytes >= EVENTS_BYTES_MAX
         };
-        for (place, task, Report { token, progress }) in &self.reports {
+        for (place, task, report) in &self.reports {
             let task = *task;
-            if !record.has_token(task, token) {
+            if !record.has_token(task, &report.token) {
                 continue;
             }
             if is_full(step) {
                 done.deferred.push(*place);
                 continue;
             }
-            let input = match progress.clone() {
-                Progress::Running if record.can_spare_heartbeat(task, step) => {
-                    done.accepted.push(*place);
-                    continue;
-                }
-                Progress::Running => Input::Heartbeat(task),
-                Progress::Succeeded(output) => Input::Succeed { task, output },
-                Progress::Failed { error, cause } => Input::Fail { task, error, cause },
-            };
-            if record.execution.on(input, step).is_err() {
+            if let Some(receipt) = report.receipt_without_change(task, record, step) {
+                done.accepted.insert(*place, receipt);
                 continue;
             }
-            record.confirm(task);
-            if matches!(progress, Progress::Running) {
-                // A task whose claim has expired is with this worker after all. Any other task refuses this.
-                let _ = record.execution.on(Input::Claim { task, worker: None }, step);
-            } else {
+            let Ok(receipt) = report.apply(task, claimant, record, step) else { continue };
+            if report.is_last() {
                 spare = self.spare;
             }
             has_changed = true;
-            done.accepted.push(*place);
+            done.accepted.insert(*place, receipt);
         }
         for (task, activity_arn) in record.execution.agenda().activities {
             let is_queued = self.queued.contains(&task);
@@ -381,11 +377,8 @@ impl Part {
             if is_full(step) {
                 break;
             }
-            let events = step.events.len();
             let Ok(claimed) = record.claim(task, claimant.worker.clone(), step) else { continue };
-            // Only the first claim of a task is an event.
-            let is_redelivered = step.events.get(events).is_none_or(|event| event.kind != "ActivityStarted");
-            let assignment = Assignment { activity, task: claimed, is_redelivered };
+            let assignment = Assignment { activity, task: claimed };
             done.claims.push(Claim { task, expires: step.now + UNCONFIRMED_MS_MAX, made, assignment });
             spare -= usize::from(!is_queued);
             has_changed = true;
@@ -393,14 +386,85 @@ impl Part {
         if has_changed { Ok(done) } else { Err(Refusal::TaskGone) }
     }
 
-    /// The places of the heartbeats that count without a write.
-    fn open_tasks(&self, record: &Record) -> Vec<usize> {
-        let counts = |(_, task, report): &&(usize, TaskId, Report)| {
-            matches!(report.progress, Progress::Running)
-                && record.has_token(*task, &report.token)
-                && record.execution.is_held(*task)
+    /// The reports that count without a write: heartbeats, and decisions that were taken before.
+    fn open_tasks(&self, record: &Record) -> BTreeMap<usize, Receipt> {
+        let receipt = |(place, task, report): &(usize, TaskId, Report)| {
+            let receipt = match () {
+                () if !record.has_token(*task, &report.token) => None,
+                () if report.is_repeated_decision(record) => Some(Receipt::Decided),
+                () => (!report.is_last() && record.execution.is_held(*task)).then_some(Receipt::Accepted),
+            };
+            Some((*place, receipt?))
         };
-        self.reports.iter().filter(counts).map(|(place, ..)| *place).collect()
+        self.reports.iter().filter_map(receipt).collect()
+    }
+}
+
+impl Report {
+    /// Whether it ends its task.
+    fn is_last(&self) -> bool {
+        !matches!(self.progress, Progress::Running) || self.decision.is_some()
+    }
+
+    fn is_repeated_decision(&self, record: &Record) -> bool {
+        self.decision.as_ref().is_some_and(|decision| record.execution.has_decided(&decision.id))
+    }
+
+    fn receipt_without_change(&self, task: TaskId, record: &Record, step: &Step<'_>) -> Option<Receipt> {
+        if self.is_repeated_decision(record) {
+            return Some(Receipt::Decided);
+        }
+        (!self.is_last() && record.can_spare_heartbeat(task, step)).then_some(Receipt::Accepted)
+    }
+
+    fn apply(
+        &self,
+        task: TaskId,
+        claimant: &Claimant,
+        record: &mut Record,
+        step: &mut Step<'_>,
+    ) -> Result<Receipt, Refusal> {
+        let decision = self.decision.as_ref().map(|decision| claimant.permit(decision, record));
+        let command = record.execution.command_of(task);
+        let (input, receipt) = match (self.progress.clone(), &decision) {
+            (Progress::Running, None) => (Input::Heartbeat(task), Receipt::Accepted),
+            (Progress::Running, Some(Ok(decision))) => {
+                (Input::Decide { basis: Basis::Task(task), decision: Arc::clone(decision) }, Receipt::Decided)
+            }
+            (Progress::Running, Some(Err(why))) => {
+                (Input::Fail { task, error: None, cause: Some((*why).to_owned()) }, Receipt::Accepted)
+            }
+            (Progress::Succeeded(output), _) => (Input::Succeed { task, output }, Receipt::Accepted),
+            (Progress::Failed { error, cause }, _) => (Input::Fail { task, error, cause }, Receipt::Accepted),
+        };
+        record.execution.on(input, step)?;
+        record.confirm(task);
+        match (&self.progress, decision, command) {
+            // A task whose claim has expired is with this worker after all. Any other task refuses this.
+            (Progress::Running, None, _) => drop(record.execution.on(Input::Claim { task, worker: None }, step)),
+            (Progress::Succeeded(_), Some(Ok(decision)), Some(command)) => {
+                let decided = record.execution.on(Input::Decide { basis: Basis::Result(command), decision }, step);
+                return Ok(if decided.is_ok() { Receipt::Decided } else { receipt });
+            }
+            _ => {}
+        }
+        Ok(receipt)
+    }
+}
+
+impl Claimant {
+    /// Rule 6. An author without a name has no rights while authentication is on.
+    fn permit(&self, decision: &Arc<Decision>, record: &Record) -> Result<Arc<Decision>, &'static str> {
+        if !self.activities.contains(&record.execution.queue_of_build(&decision.build)) {
+            return Err("A worker has sent a decision for a build that its request does not list.");
+        }
+        if record.author.is_some() && record.author != self.user {
+            return Err(
+                "Its worker is not the user who had registered the workflow when it started. Run the worker as that \
+                        user, or redrive the execution under the latest definition.",
+            );
+        }
+        Ok(Arc::clone(decision))
     }
 }
 

@@ -156,7 +156,8 @@ impl Expiry {
         assert!(record.has_ended(), "an execution that runs has an agenda, so it is never removed");
         let mut writes = record.summary_deletes(&indexed);
         writes.extend([delete(layout::record(id)), delete_all(layout::pages(id)), delete(indexed.usage)]);
-        writes.extend((!indexed.map_runs.is_empty()).then(|| delete_all(layout::spool(id))));
+        let has_spool = !indexed.map_runs.is_empty() || record.execution.build().is_some();
+        writes.extend(has_spool.then(|| delete_all(layout::spool(id))));
         writes.push(delete_all(layout::parts(id)));
         writes.extend(indexed.map_runs.iter().map(|arn| delete(layout::map_run(arn))));
         let written =

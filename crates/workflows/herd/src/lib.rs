@@ -36,7 +36,7 @@
 //! | `calls`, `places` | makes one call; how many each state machine has under way |
 //! | `outages` | when this node could not serve, so that no timeout counts that time |
 //! | `children` | starts, stops and awaits the children of an execution |
-//! | `spool` | the results and the failed children of a map run, beside its record |
+//! | `spool` | the results and the failed children of a map run, and the journal of code, beside the record |
 //! | `clock`, `timekeeper` | the wall clock without its short jumps; the time of the node and of each execution |
 //! | `operations`, `queues` | operations with an id or resources, across executions; in which order they begin |
 //! | `concerns`, `monitor` | which executions are parked or stuck; reads their reasons, and tells a person |
@@ -165,7 +165,7 @@ pub use placement::Placement;
 pub use policies::{Limit, POLICIES_CHANGED, Policies, Policy, Retention};
 pub use pollers::{Pollers, Queue};
 pub use program::{Program, Programs};
-pub use record::Record;
+pub use record::{BUILD_LABEL, Record};
 pub use records::Records;
 pub use requests::Replacement;
 pub use search::Search;

@@ -82,7 +82,7 @@ impl Monitor {
     fn announce(&self) {
         let (parked, stuck) = self.board.concerns(|all| (all.parked.take_untold(), all.stuck.take_untold()));
         for arn in parked {
-            let message = format!("the compensation of {arn} is parked and needs a person");
+            let message = format!("{arn} is parked and needs a person");
             let advice = "`quorate workflow list --status parked` says why, and what to do";
             tracing::warn!("{message}: {advice}");
             Notice::new(Kind::CompensationParked, message).because(advice).record_quietly();

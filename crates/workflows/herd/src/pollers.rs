@@ -80,6 +80,14 @@ impl Pollers {
         all.into_iter().map(|(arn, backlog, seen)| (arn.to_owned(), Queue::of(backlog, seen, now))).collect()
     }
 
+    /// The builds of a state machine for whose workers tasks wait.
+    #[must_use]
+    pub fn awaited_builds(&self, machine_arn: &str) -> Vec<String> {
+        let build =
+            |backlog: &Backlog| Some(backlog.activity_arn.strip_prefix(machine_arn)?.strip_prefix('/')?.to_owned());
+        self.board.backlogs().values().filter_map(build).collect()
+    }
+
     pub(crate) fn poller(&self, activity: Id, activity_arn: &str, worker: Option<String>) -> Poller<'_> {
         let mut all = lock(&self.seen);
         if all.len() >= ACTIVITIES_MAX && !all.contains_key(&activity) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_kv::{KeyValue, Op, Revision};
+use quorate_kv::{KeyValue, Op, Revision, Span};
 use quorate_model::{DecodeError, Feature, Reader, Wire, Writer};
 use quorate_states_language::execution::{
     Description, Event, Execution, PartId, Parts, Start, Status, TaskId, Version,
@@ -14,11 +14,13 @@ use serde::{Deserialize, Serialize};
 use crate::callers::Claim;
 use crate::layout::{self, AgeClass, Id};
 use crate::policies::Known;
-use crate::store::{decode, delete, encode, put};
+use crate::store::{decode, delete, delete_all, encode, put};
 use crate::terms::Term;
 use crate::tickets::Ticket;
 use crate::{Error, Summary};
 
+/// The label under which lists have the build of an execution that is code.
+pub const BUILD_LABEL: &str = "quorate/build";
 /// A page of events ends after so many bytes.
 const PAGE_BYTES: usize = 64 << 10;
 
@@ -71,6 +73,9 @@ pub struct Record {
     /// Those under which it takes its step.
     #[serde(skip)]
     pub(crate) policies: Arc<Known>,
+    /// The author of the program under which it takes its step.
+    #[serde(skip)]
+    pub(crate) author: Option<String>,
     /// The index of the shard that has it.
     #[serde(skip)]
     pub(crate) shard: usize,
@@ -146,6 +151,8 @@ pub(crate) struct Indexed {
     pub agenda: Option<Agenda>,
     pub usage: Bytes,
     pub map_runs: Vec<String>,
+    /// The id of the first event that the history keeps.
+    pub first_event: u64,
 }
 
 impl Record {
@@ -229,6 +236,8 @@ impl Record {
             }
             (None, false) => (AgeClass::Standard, stopped.unwrap_or(started)),
         };
+        let mut labels = start.labels;
+        labels.extend(self.execution.build().map(|build| (BUILD_LABEL.to_owned(), build.to_owned())));
         let summary = Summary {
             arn: start.arn,
             name: start.name,
@@ -241,12 +250,12 @@ impl Record {
             redrive_count,
             redriven,
             error: error.filter(|_| self.version >= Version::FOURTH),
-            labels: start.labels,
+            labels,
         };
         let map_runs = self.execution.map_runs();
         let map_runs = map_runs.iter().filter_map(|run| Some(run["mapRunArn"].as_str()?.to_owned())).collect();
         let usage = layout::usage(self.program, class, ended, self.id);
-        Indexed { version: self.version, summary, agenda, usage, map_runs }
+        Indexed { version: self.version, summary, agenda, usage, map_runs, first_event: self.execution.first_event() }
     }
 
     pub(crate) fn part_bytes(&self) -> usize {
@@ -283,6 +292,9 @@ impl Record {
         let id = self.id;
         let mut writes = self.own_writes();
         writes.extend(self.spool_writes());
+        if before.is_some_and(|before| before.first_event < now.first_event) {
+            writes.push(delete_all(Span::Range(layout::page(id, 0), layout::page(id, now.first_event))));
+        }
         let mut page = String::new();
         for (at, event) in events.iter().enumerate() {
             event.write(&mut page);

@@ -1,11 +1,12 @@
-//! Reads that change nothing: an execution, its end, pages of its history, and the execution of a map run.
+//! Reads that change nothing: an execution, its end, pages of its history and of its journal, and the execution of a map run.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::try_join_all;
 use quorate_kv::{KeyValue, Range, Span};
-use quorate_states_language::execution::{Call, Needs, Status};
+use quorate_states_language::execution::{Call, Needs, Shelf, Status};
 
 use crate::board::Board;
 use crate::layout::{self, Id};
@@ -19,6 +20,9 @@ use crate::{Error, Invocation, Record, parts};
 const HISTORY_BYTES: usize = 1 << 20;
 /// How many pages of events are read at once. Each may have several events of the greatest size.
 const PAGES_AT_ONCE: usize = 16;
+/// How many decisions are read at once: at first and while they are large, and at most.
+const DECISIONS_AT_ONCE_MIN: usize = 4;
+const DECISIONS_AT_ONCE_MAX: usize = 64;
 /// How long a list waits until this node has caught up with the shards, and how often it checks.
 const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(10);
@@ -106,8 +110,10 @@ impl Records {
     /// See [`Error`].
     pub async fn history(&self, record: &Record, from: u64, reverse: bool, limit: usize) -> Result<Vec<String>, Error> {
         let (shard, count) = (self.shards.at(record.shard), record.execution.describe_briefly().event_count);
-        let (mut next, mut events, mut bytes) = (if reverse { from.min(count) } else { from.max(1) }, Vec::new(), 0);
-        while (1..=count).contains(&next) && events.len() < limit && bytes < HISTORY_BYTES {
+        let oldest = record.execution.first_event();
+        let (mut next, mut events, mut bytes) =
+            (if reverse { from.min(count) } else { from.max(oldest) }, Vec::new(), 0);
+        while (oldest..=count).contains(&next) && events.len() < limit && bytes < HISTORY_BYTES {
             // Each page has at least one event, so these pages reach `next` also downwards.
             let first = if reverse { next.saturating_sub(PAGES_AT_ONCE as u64 - 1) } else { next };
             let span = Span::Range(layout::page(record.id, first), layout::page(record.id, u64::MAX));
@@ -128,6 +134,29 @@ impl Records {
             }
         }
         Ok(events)
+    }
+
+    /// The decisions of code from the number `from` on, each as JSON: not much more than 1 MiB, and none that the record does not count.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn journal(&self, record: &Record, from: u64) -> Result<Vec<Bytes>, Error> {
+        let Some(journal) = record.execution.journal() else { return Ok(Vec::new()) };
+        let key = |index| layout::spool_entry(record.id, journal.number, Shelf::Journal as u8, index);
+        let (mut entries, mut bytes, mut count) = (Vec::new(), 0, DECISIONS_AT_ONCE_MIN);
+        while bytes < HISTORY_BYTES && from.saturating_add(entries.len() as u64) < journal.len {
+            let span = Span::Range(key(from + entries.len() as u64), key(journal.len));
+            let found = self.shards.at(record.shard).first(span, count).await?;
+            let Some(longest) = found.iter().map(|kv| kv.value.len()).max() else { break }; // the run has just ended
+            count = (HISTORY_BYTES / longest).clamp(DECISIONS_AT_ONCE_MIN, DECISIONS_AT_ONCE_MAX).min(4 * count);
+            for kv in found {
+                if bytes < HISTORY_BYTES {
+                    bytes += kv.value.len();
+                    entries.push(kv.value);
+                }
+            }
+        }
+        Ok(entries)
     }
 
     /// The execution that a map run belongs to.

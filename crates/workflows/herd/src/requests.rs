@@ -53,6 +53,21 @@ impl Steps {
         self.change(arn, Arc::new(move |record, step| record.redrive(token.as_deref(), step))).await
     }
 
+    /// The same with the workers of another build.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn redrive_with(&self, arn: &str, token: Option<String>, build: String) -> Result<Applied, Error> {
+        let redrive = move |record: &mut Record, step: &mut Step<'_>| {
+            if !record.has_redrive(token.as_deref()) {
+                record.redrive(token.as_deref(), step)?;
+                record.execution.move_to(&build);
+            }
+            Ok(())
+        };
+        self.change(arn, Arc::new(redrive)).await
+    }
+
     /// The same under another definition. The inner error says why the execution does not fit that one.
     ///
     /// # Errors
@@ -102,6 +117,9 @@ impl Steps {
             let mut changed = record.clone();
             changed.execution.adopt(new.version_arn.clone(), new.alias_arn.clone(), new.role_arn.clone());
             changed.program = later;
+            if let Some(build) = step.definition.build() {
+                changed.execution.move_to(build);
+            }
             change(&mut changed, step).map(|()| *record = changed)
         };
         self.step_under(id, Some(program), Arc::new(replace)).await.map(Ok)

@@ -276,6 +276,7 @@ impl Steps {
                 Some(program) => self.programs.parsed(Arc::clone(program)).await?,
                 None => self.programs.parsed_for(&record).await?,
             };
+            record.author.clone_from(&parsed.program.author);
             let version = record.version.max(Record::version_at(self.cluster.level()));
             let now = self.time.time_of(&record);
             let bytes = record.stored_bytes + record.part_bytes();

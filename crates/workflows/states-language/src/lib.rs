@@ -6,7 +6,7 @@
 //! The layers of rooms, highest first:
 //!
 //! ```text
-//! test_run test_state
+//! test_engine test_run test_state
 //! execution graph
 //! mock_file
 //! definition
@@ -27,6 +27,7 @@ mod host;
 pub mod json;
 pub mod mock_file;
 pub mod number;
+pub mod test_engine;
 pub mod test_run;
 mod test_state;
 pub mod time;

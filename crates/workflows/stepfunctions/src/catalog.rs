@@ -9,6 +9,7 @@
 //! | `schedule/ARN/NAME` | [`Schedule`] |
 //! | `due/TIME/ARN/NAME` | [`Due`]: the next tick of each schedule, the earliest first |
 //! | `trigger/ARN/NAME` | [`Trigger`] |
+//! | `builds/ARN` | the [`Build`]s of a workflow that is code, the oldest first |
 //! | `policy/ARN`, `policies` | Herd's [`Policy`](quorate_herd::Policy) of a machine or an activity; what tells nodes of a change |
 //! | `deleting/ARN` | the ARN of a machine whose deletion is not finished |
 //! | `activity/ARN` | [`Activity`] |
@@ -196,6 +197,16 @@ pub struct Due {
     pub skipped: Option<Range<Millis>>,
 }
 
+/// One version of the code of a workflow. From feature level 15 on.
+#[derive(Serialize, Deserialize)]
+pub struct Build {
+    pub name: String,
+    pub created: Millis,
+    /// Workers have registered it without a break between these two times.
+    pub since: Millis,
+    pub seen: Millis,
+}
+
 /// An activity.
 #[derive(Serialize, Deserialize)]
 pub struct Activity {
@@ -242,6 +253,10 @@ pub mod key {
 
     pub fn trigger(machine_arn: &str, name: &str) -> String {
         format!("{TRIGGERS}{machine_arn}/{name}")
+    }
+
+    pub fn builds(machine_arn: &str) -> String {
+        format!("builds/{machine_arn}")
     }
 
     pub fn due(at: Millis, machine_arn: &str, name: &str) -> String {
@@ -360,6 +375,10 @@ impl Api {
         let (settings, definition) = text.split_once('\n').unwrap_or_default();
         let settings = serde_json::from_str(settings).map_err(|error| Exception::unreadable(&document.key, error))?;
         Ok(Some(Source { settings, definition: definition.to_owned() }))
+    }
+
+    pub(crate) async fn builds(&self, machine_arn: &str) -> Result<Vec<Build>, Exception> {
+        Ok(self.read(&key::builds(machine_arn)).await?.map(|stored| stored.value).unwrap_or_default())
     }
 
     pub(crate) async fn find_machine(&self, arn: &str) -> Result<Option<Stored<StateMachine>>, Exception> {

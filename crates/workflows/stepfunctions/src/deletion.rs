@@ -151,7 +151,9 @@ impl Api {
         }
         self.delete_policy(arn, &mut change).await?;
         change.expect(machine.key.clone(), machine.revision);
-        for key in [machine.key, key::source(&machine.value.source), key::tags(arn), key::deleting(arn)] {
+        for key in
+            [machine.key, key::source(&machine.value.source), key::tags(arn), key::builds(arn), key::deleting(arn)]
+        {
             change.delete(key);
         }
         self.commit(change).await?;

@@ -1,13 +1,17 @@
 //! The request of our own protocol for workers: reports on several tasks, and the wish for the next ones. `quorate_herd::Exchange` has
 //! the rules.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use quorate_herd::{Assignment, Exchange, Exchanged, Progress, Receipt, Report};
+use quorate_states_language::definition::is_build;
+use quorate_states_language::execution::Decision;
 use serde_json::{Value, json};
 
-use crate::arn::{ACTIVITY, Arn};
+use crate::arn::{ACTIVITY, Arn, MACHINE};
 use crate::catalog::{Activity, key};
 use crate::exception::Exception;
 use crate::shape::Request;
@@ -24,21 +28,33 @@ const READ_BYTES: usize = 256;
 
 impl Api {
     pub(crate) async fn exchange_tasks(&self, request: Request, caller: &dyn Caller) -> Answer {
-        let activities: Vec<_> = request.list("activities").iter().filter_map(Value::as_str).collect();
+        let [activities, builds] = ["activities", "builds"].map(|name| texts(request.list(name)));
         // A worker is never refused for a rate. But a poll of many activities is much work, and may be delayed.
-        if activities.len() > READS_AT_ONCE && request.list("reports").is_empty() {
-            caller.pace(activities.len() * READ_BYTES).await;
+        if activities.len() + builds.len() > READS_AT_ONCE && request.list("reports").is_empty() {
+            caller.pace((activities.len() + builds.len()) * READ_BYTES).await;
         }
         for arn in &activities {
             let name = Arn::parse(arn, &[ACTIVITY])?.name;
             caller.check(Need::Activity(Right::Run, Some(name))).await?;
         }
-        let reports: Vec<_> = request.list("reports").iter().map(report).collect::<Result<_, _>>()?;
+        for arn in &builds {
+            // Whoever decides for a workflow can make it do anything.
+            caller.check(Need::Machine(Right::Change, Some(machine_of_build(arn)?))).await?;
+        }
+        let mut reports = Vec::new();
+        for members in request.list("reports") {
+            reports.push(with_decision(report(members)?, members["decision"].as_str(), caller).await);
+        }
         // A busy worker is spared these reads. It learns of a deletion when it next has nothing to report.
         let missing = if reports.is_empty() { self.missing(&activities).await? } else { Vec::new() };
+        if let Some(first) = activities.first().filter(|_| missing.len() == activities.len() && builds.is_empty()) {
+            self.activity(first).await?;
+        }
+        let activities = [activities, builds].concat();
         let tasks_max = if activities.is_empty() { 0 } else { request.number("maxTasks").unwrap_or(1) };
         let exchange = Exchange {
             worker: request.owned("workerName"),
+            user: caller.user(),
             reports,
             activities: activities.into_iter().map(str::to_owned).collect(),
             tasks_max: tasks_max as usize,
@@ -54,16 +70,13 @@ impl Api {
         Ok(answer.to_string())
     }
 
-    /// The places of the activities that do not exist. It fails if none exists.
+    /// The places of the activities that do not exist.
     async fn missing(&self, activities: &[&str]) -> Result<Vec<usize>, Exception> {
         let mut missing = Vec::new();
         for (turn, some) in activities.chunks(READS_AT_ONCE).enumerate() {
             let keys: Vec<_> = some.iter().map(|arn| key::activity(arn)).collect();
             let found = try_join_all(keys.iter().map(|key| self.read::<Activity>(key))).await?;
             missing.extend((0..some.len()).filter(|at| found[*at].is_none()).map(|at| turn * READS_AT_ONCE + at));
-        }
-        if let Some(first) = activities.first().filter(|_| missing.len() == activities.len()) {
-            self.activity(first).await?;
         }
         Ok(missing)
     }
@@ -78,27 +91,69 @@ fn report(members: &Value) -> Result<Report, Exception> {
         (None, error, cause) => Progress::Failed { error, cause },
         (Some(_), ..) => return Err(Exception::validation("A report has either an output, or an error and its cause")),
     };
-    Ok(Report { token: text("taskToken").unwrap_or_default(), progress })
+    Ok(Report { token: text("taskToken").unwrap_or_default(), progress, decision: None })
+}
+
+/// A decision that cannot count fails its decision task, which parks the execution. Beside a result, it is left out.
+async fn with_decision(report: Report, text: Option<&str>, caller: &dyn Caller) -> Report {
+    let Some(text) = text else { return report };
+    match (permitted_decision(text, caller).await, &report.progress) {
+        (Ok(decision), _) => Report { decision: Some(Arc::new(decision)), ..report },
+        (Err(why), Progress::Running) => {
+            Report { progress: Progress::Failed { error: None, cause: Some(why) }, ..report }
+        }
+        (Err(_), _) => report,
+    }
+}
+
+async fn permitted_decision(text: &str, caller: &dyn Caller) -> Result<Decision, String> {
+    let decision =
+        Decision::parse(text).map_err(|why| format!("The code has made a decision that is not valid: {why}."))?;
+    let activities: BTreeSet<_> = decision.commands.iter().flat_map(|command| command.state.activities()).collect();
+    for arn in activities {
+        let name = arn.split_once(":activity:").map(|(_, name)| name);
+        if !caller.may(Need::Activity(Right::Run, name)).await {
+            return Err(format!("The user of its worker may not run the activity {arn}."));
+        }
+    }
+    Ok(decision)
+}
+
+/// The name of the state machine in `ARN/BUILD`.
+fn machine_of_build(arn: &str) -> Result<&str, Exception> {
+    match Arn::parse(arn, &[MACHINE])? {
+        Arn { name, label: Some(build), .. } if is_build(build) => Ok(name),
+        _ => Err(Exception::validation(format!("A build is named as WORKFLOW/BUILD, unlike '{arn}'"))),
+    }
+}
+
+fn texts(list: &[Value]) -> Vec<&str> {
+    list.iter().filter_map(Value::as_str).collect()
 }
 
 fn name_of(receipt: Receipt) -> &'static str {
     match receipt {
         Receipt::Accepted => "accepted",
+        Receipt::Decided => "decided",
         Receipt::Gone => "gone",
         Receipt::Unknown => "unknown",
     }
 }
 
-fn task(Assignment { activity, task, is_redelivered }: Assignment) -> Value {
+fn task(Assignment { activity, task }: Assignment) -> Value {
     let mut item = json!({
         "activity": activity,
         "taskToken": task.token,
         "input": task.input,
         "operationId": task.operation_id,
-        "redelivered": is_redelivered,
+        "redelivered": task.is_redelivered,
     });
     if let Some(trace_parent) = task.trace_parent {
         item["traceParent"] = trace_parent.into();
+    }
+    if let Some((code, time)) = task.code {
+        item["code"] = json!(code);
+        item["code"]["time"] = time.into();
     }
     item
 }

@@ -45,6 +45,8 @@ impl Api {
         described["waitsForLimit"] = json!(record.waits_for_limit().then_some(true));
         described["waits"] = unless_empty(execution.waits().take(WAITS_MAX).collect());
         described["unreadSignals"] = unless_empty(execution.unread_signals().map(Value::from).collect());
+        described["build"] = json!(execution.build());
+        described["state"] = json!(execution.shown_state());
         described["traceId"] = json!(execution.trace_id());
         answer(described)
     }
@@ -116,9 +118,20 @@ impl Api {
             return Err(refused("State machine is in DELETING status"));
         }
         let token = request.owned("clientToken");
-        let redriven = match request.optional("stateMachineArn") {
-            None => self.herd.steps.redrive(arn.text, token).await?,
-            Some(target) => {
+        let redriven = match (request.optional("stateMachineArn"), request.owned("build")) {
+            (None, None) => self.herd.steps.redrive(arn.text, token).await?,
+            (Some(_), Some(_)) => {
+                return Err(Exception::validation("A redrive names a definition or a build, not both"));
+            }
+            (None, Some(build)) => {
+                if !self.builds(&arn.machine()).await?.iter().any(|known| known.name == build) {
+                    let message =
+                        format!("No worker has registered the build '{build}'. See `quorate workflow builds`");
+                    return Err(Exception::validation(message));
+                }
+                self.herd.steps.redrive_with(arn.text, token, build).await?
+            }
+            (Some(target), None) => {
                 let mended = self.herd.steps.mend(arn.text, token, self.replacement(&arn, target).await?).await?;
                 mended.map_err(|why| refused(&format!("The execution does not fit that definition: {why}")))?
             }
@@ -161,12 +174,12 @@ impl Api {
         let is_reverse = request.is_true("reverseOrder");
         let (arn, record) = self.execution(request).await?;
         let page = Page::new(request, &format!("history/{is_reverse}/{}", arn.text))?;
-        let last = record.execution.describe().event_count;
-        let from = page.number()?.unwrap_or(if is_reverse { last } else { 1 });
-        if !(1..=last).contains(&from) {
+        let (first, last) = (record.execution.first_event(), record.execution.event_count());
+        let from = page.number()?.unwrap_or(if is_reverse { last } else { first });
+        if !(first..=last).contains(&from) {
             return Err(Exception::invalid_token());
         }
-        let remaining = if is_reverse { from } else { last - from + 1 };
+        let remaining = if is_reverse { from - first + 1 } else { last - from + 1 };
         let mut events =
             self.herd.records.history(&record, from, is_reverse, remaining.min(page.size as u64) as usize).await?;
         let count = events.len() as u64;

@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 
 use quorate_states_language::definition::{Definition, Kind, Resource};
-use quorate_states_language::graph::{Diagram, Iteration, Mark, Progress, Purpose, Replay, Shape, Visit, graph};
+use quorate_states_language::graph::{
+    Diagram, Iteration, Mark, Progress, Purpose, Replay, Shape, Visit, graph, with_commands,
+};
 use quorate_states_language::json::without_nulls;
 use serde_json::{Value, json};
 
@@ -79,9 +81,14 @@ impl Api {
         let (arn, record) = self.execution(request).await?;
         let described = record.execution.describe();
         let (mut events, mut bytes) = (Vec::new(), 0);
-        while (events.len() as u64) < described.event_count && events.len() < EVENTS_MAX && bytes < HISTORY_BYTES_MAX {
-            let more =
-                self.herd.records.history(&record, events.len() as u64 + 1, false, EVENTS_MAX - events.len()).await?;
+        let first = record.execution.first_event();
+        let event_count = described.event_count + 1 - first;
+        while (events.len() as u64) < event_count && events.len() < EVENTS_MAX && bytes < HISTORY_BYTES_MAX {
+            let more = self
+                .herd
+                .records
+                .history(&record, first + events.len() as u64, false, EVENTS_MAX - events.len())
+                .await?;
             if more.is_empty() {
                 return Err(Exception::no_execution(arn.text)); // its time was up just now
             }
@@ -90,6 +97,8 @@ impl Api {
         }
         let work = move |definition: &Definition| {
             let _turn = turn; // the thread goes on if the request is dropped
+            let drawn = definition.build().map(|_| with_commands(definition, events.iter().map(String::as_str)));
+            let definition = drawn.as_ref().unwrap_or(definition);
             if let Some(state) = detailed.as_ref().filter(|state| !definition.states.contains_key(*state)) {
                 return Err(Exception::validation(format!("The definition has no state '{}'", excerpt(state))));
             }
@@ -99,7 +108,7 @@ impl Api {
                 replay
                     .on_event(serde_json::from_str(&event).map_err(|error| Exception::unreadable("an event", error))?);
             }
-            let is_whole = count == described.event_count;
+            let is_whole = count == event_count;
             let mut progress = replay.finish(is_whole.then_some(&described.active_states[..]));
             if let Some(map) = map.filter(|map| !progress.narrow(map, &indexes)) {
                 let depth = indexes.len();

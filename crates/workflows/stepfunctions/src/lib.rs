@@ -10,7 +10,7 @@
 //! invoke
 //! concerns definitions redaction
 //! (permission search operation exchange)
-//! activities deletion rehearsals
+//! activities builds deletion rehearsals
 //! machines
 //! aliases graphs map_runs policies schedules tags triggers versions
 //! (start executions)
@@ -27,6 +27,7 @@
 mod activities;
 mod aliases;
 mod arn;
+mod builds;
 mod catalog;
 mod concerns;
 mod definitions;
@@ -266,6 +267,8 @@ impl Api {
             ExchangeTasks => self.exchange_tasks(request, caller).await,
             GetActivityTask => self.get_activity_task(&request).await,
             GetExecutionHistory => self.get_history(&request).await,
+            GetJournal => self.get_journal(&request).await,
+            ListBuilds => self.list_builds(&request).await,
             ListActivities => self.list_activities(&request, caller).await,
             ListExecutions | FindExecutions => self.list_executions(operation, &request).await,
             ListMapRuns => self.list_map_runs(&request).await,
@@ -286,6 +289,7 @@ impl Api {
             PutSchedule => self.put_schedule(&request).await,
             PutTrigger => self.put_trigger(&request, caller).await,
             RedriveExecution => self.redrive_execution(&request).await,
+            RegisterBuild => self.register_build(&request, caller).await,
             SendTaskFailure => self.send_task_failure(&request).await,
             SendTaskHeartbeat => self.send_task_heartbeat(&request).await,
             SendTaskSuccess => self.send_task_success(&request).await,

@@ -2,6 +2,8 @@
 //!
 //! Source: the model `states-2016-11-23` that AWS's SDKs are generated from.
 
+use quorate_states_language::definition::BUILD_BYTES_MAX;
+use quorate_states_language::execution::DECISION_BYTES_MAX;
 use quorate_states_language::json::DATA_BYTES_MAX;
 use quorate_states_language::mock_file::TEST_CASE_BYTES_MAX;
 
@@ -122,7 +124,11 @@ const PAUSED: Member = optional("paused", Boolean);
 const TRIGGER_NAME: Member = required("name", Pattern(1, triggers::NAME_CHARS_MAX, r"[a-zA-Z0-9_\-\.]+", is_plain));
 const LIMITED: Shape = Integer(0, policies::COUNT_MAX);
 const KEPT: Shape = Integer(1, policies::RETENTION_SECONDS_MAX);
-const REPORT: Shape = Structure("Report", &[TASK_TOKEN, optional("output", DATA), ERROR, CAUSE]);
+const REPORT: Shape = Structure(
+    "Report",
+    &[TASK_TOKEN, optional("output", DATA), ERROR, CAUSE, optional("decision", Data(0, DECISION_BYTES_MAX))],
+);
+const BUILD: Shape = Pattern(1, BUILD_BYTES_MAX, r"[a-zA-Z0-9_\-\.]+", is_plain);
 
 fn is_plain(name: &str) -> bool {
     name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte))
@@ -190,7 +196,7 @@ operations! {
         PublishStateMachineVersion: [MACHINE, optional("revisionId", Text(0, 256)), optional("description", DESCRIPTION)],
         RedriveExecution: [
             EXECUTION, optional("clientToken", Pattern(1, 64, "[!-~]+", |token| token.bytes().all(|byte| byte.is_ascii_graphic()))),
-            ANY_MACHINE,
+            ANY_MACHINE, optional("build", BUILD),
         ],
         SendTaskFailure: [TASK_TOKEN, ERROR, CAUSE],
         SendTaskHeartbeat: [TASK_TOKEN],
@@ -231,12 +237,14 @@ operations! {
         ExchangeTasks: [
             optional("reports", List(0, exchange::REPORTS_MAX, &REPORT)), optional("activities", List(0, exchange::ACTIVITIES_MAX, &ARN)),
             optional("maxTasks", Integer(0, exchange::TASKS_MAX)), optional("waitMillis", Integer(0, exchange::WAIT_MILLIS_MAX)),
-            optional("workerName", NAME),
+            optional("workerName", NAME), optional("builds", List(0, exchange::ACTIVITIES_MAX, &ARN)),
         ],
         FindExecutions: [
             ANY_MACHINE, ANY_MAP_RUN, NAME_PART, NAME_PREFIX, NAME_EXACT, SINCE, UNTIL, ERROR, LABELS, PAGE_SIZE, PAGE_TOKEN,
             optional("statusFilter", Enum(&["RUNNING", "SUCCEEDED", "FAILED", "TIMED_OUT", "ABORTED", "PARKED", "STUCK"])),
         ],
+        GetJournal: [EXECUTION, optional("from", Integer(0, i64::MAX))],
+        ListBuilds: [MACHINE],
         ListOperations: [required("resource", Text(1, 1024))],
         ListParkedExecutions: [optional("stateMachineArn", ARN), PAGE_SIZE, PAGE_TOKEN],
         ListSchedules: [MACHINE],
@@ -257,6 +265,7 @@ operations! {
             optional("timeZone", Text(1, 64)), optional("overlap", Enum(&["ALLOW", "SKIP", "REPLACE"])), PAUSED,
         ],
         PutTrigger: [TRIGGER_NAME, MACHINE, optional("prefix", Text(1, 1024)), optional("queueUrl", Text(1, 1024)), PAUSED],
+        RegisterBuild: [MACHINE, required("build", BUILD), optional("timeoutSeconds", Integer(1, 99_999_999))],
         SignalExecution: [EXECUTION, SIGNAL_NAME, PAYLOAD, SIGNAL_ID],
         TestDefinition: [required("definition", DEFINITION), INPUT, optional("mocks", Data(0, TEST_CASE_BYTES_MAX))],
         WaitForExecution: [EXECUTION, optional("waitMillis", Integer(0, WAIT_MILLIS_MAX))],

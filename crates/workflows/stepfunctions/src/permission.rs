@@ -61,10 +61,14 @@ pub(crate) fn need(operation: Operation, request: &Request) -> Result<Need<'_>, 
         | DeleteSchedule
         | PutTrigger
         | DeleteTrigger
+        | RegisterBuild
         | PutRetention => on(Change, "stateMachineArn", &[MACHINE]),
-        DescribeStateMachine | ListStateMachineAliases | ListStateMachineVersions | ListSchedules | ListTriggers => {
-            on(See, "stateMachineArn", &[MACHINE])
-        }
+        DescribeStateMachine
+        | ListStateMachineAliases
+        | ListStateMachineVersions
+        | ListSchedules
+        | ListTriggers
+        | ListBuilds => on(See, "stateMachineArn", &[MACHINE]),
         ListParkedExecutions if request.get("stateMachineArn").is_some() => on(See, "stateMachineArn", &[MACHINE]),
         ListStateMachines | ListOperations | ListParkedExecutions => Ok(Need::Machine(See, None)),
         DeleteStateMachineVersion => on(Change, "stateMachineVersionArn", &[MACHINE]),
@@ -82,7 +86,8 @@ pub(crate) fn need(operation: Operation, request: &Request) -> Result<Need<'_>, 
         StopExecution | ParkExecution | RedriveExecution | SignalExecution => {
             on(Run, "executionArn", &[EXECUTION, EXPRESS])
         }
-        DeleteExecution => on(Change, "executionArn", &[EXECUTION, EXPRESS]),
+        // A journal is for workers, so nothing in it may be hidden.
+        DeleteExecution | GetJournal => on(Change, "executionArn", &[EXECUTION, EXPRESS]),
         DescribeExecution
         | DescribeStateMachineForExecution
         | GetExecutionHistory

@@ -66,6 +66,11 @@ impl Request {
         }
     }
 
+    /// A request that a handler makes itself, of members that are valid.
+    pub fn of(members: Value) -> Self {
+        Self(members)
+    }
+
     pub fn get(&self, name: &str) -> Option<&Value> {
         self.0.get(name)
     }

@@ -158,6 +158,7 @@ const MODULES: &[&[Route]] = &[
     workflows::tasks::ROUTES,
     workflows::policies::ROUTES,
     workflows::triggers::ROUTES,
+    workflows::builds::ROUTES,
     workflows::shards::ROUTES,
     commits::ROUTES,
     chains::ROUTES,

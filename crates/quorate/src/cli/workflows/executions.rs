@@ -154,22 +154,36 @@ pub(super) async fn delete(service: &Service, arn: &str, consent: Consent) -> an
     service.print(&answer, [format!("deleted {name}")])
 }
 
-pub(super) async fn redrive(service: &Service, arn: &str, version: Option<String>) -> anyhow::Result<()> {
-    service.print(&send_redrive(service, arn, version).await?, [format!("redriven {}", short(&arn.into()))])
+pub(super) async fn redrive(
+    service: &Service,
+    arn: &str,
+    version: Option<String>,
+    build: Option<String>,
+) -> anyhow::Result<()> {
+    service.print(&send_redrive(service, arn, version, build).await?, [format!("redriven {}", short(&arn.into()))])
 }
 
 /// `redrive --follow`.
-pub(super) async fn rerun(service: &Service, arn: &str, version: Option<String>) -> anyhow::Result<()> {
+pub(super) async fn rerun(
+    service: &Service,
+    arn: &str,
+    version: Option<String>,
+    build: Option<String>,
+) -> anyhow::Result<()> {
     let mut reader = Reader::new(service, arn);
     reader.skip_past().await?;
-    send_redrive(service, arn, version).await?;
+    send_redrive(service, arn, version, build).await?;
     watch(service, reader).await
 }
 
-async fn send_redrive(service: &Service, arn: &str, version: Option<String>) -> anyhow::Result<Value> {
-    Ok(service
-        .call("RedriveExecution", json!({"executionArn": arn, "clientToken": unique_name(), "version": version}))
-        .await?)
+async fn send_redrive(
+    service: &Service,
+    arn: &str,
+    version: Option<String>,
+    build: Option<String>,
+) -> anyhow::Result<Value> {
+    let request = json!({"executionArn": arn, "clientToken": unique_name(), "version": version, "build": build});
+    Ok(service.call("RedriveExecution", request).await?)
 }
 
 async fn watch(service: &Service, mut reader: Reader<'_>) -> anyhow::Result<()> {
@@ -190,6 +204,11 @@ fn conclude(service: &Service, execution: &Value) -> anyhow::Result<()> {
     let name = short(&execution["executionArn"]);
     if is_parked(execution) {
         let reason = word(&execution["compensation"]["reason"]);
+        if is_parked_by_code(execution) {
+            bail!(
+                "{name} is parked: {reason}\nStart a worker with code that fits, and run `quorate workflow redrive {name} --build BUILD`"
+            );
+        }
         bail!("the compensation of {name} is parked: {reason}\n{}", advice(&name));
     }
     if execution["status"] != "SUCCEEDED" {
@@ -198,6 +217,11 @@ fn conclude(service: &Service, execution: &Value) -> anyhow::Result<()> {
         bail!("{name} ended as {}", reason.join(": "));
     }
     Ok(())
+}
+
+/// A parked compensation knows how its execution will end.
+fn is_parked_by_code(execution: &Value) -> bool {
+    is_parked(execution) && execution["compensation"]["endsAs"].is_null() && execution["build"].is_string()
 }
 
 pub(super) async fn show(service: &Service, arn: &str) -> anyhow::Result<()> {
@@ -216,6 +240,8 @@ pub(super) async fn show(service: &Service, arn: &str) -> anyhow::Result<()> {
         ("execution", short(&execution["executionArn"])),
         ("status", word(&execution["status"])),
         ("mocked by", word(&execution["testCase"])),
+        ("build", word(&execution["build"])),
+        ("state", word(&execution["state"])),
         ("at", states.join(", ")),
         ("held back", if execution["waitsForLimit"] == true { "by a limit".to_owned() } else { String::new() }),
         ("awaits signal", joined(&execution["waits"], |wait| wait.get("signal").map(word))),
@@ -223,7 +249,14 @@ pub(super) async fn show(service: &Service, arn: &str) -> anyhow::Result<()> {
         ("labels", Vec::from_iter(labels).join(", ")),
         ("priority", word(&execution["priority"])),
         ("trace", word(&execution["traceId"])),
-        ("compensation", compensation["status"].as_str().map(progress).unwrap_or_default()),
+        (
+            "compensation",
+            compensation["status"]
+                .as_str()
+                .filter(|_| !is_parked_by_code(&execution))
+                .map(progress)
+                .unwrap_or_default(),
+        ),
         ("failing", failing["error"].as_str().map(attempts).unwrap_or_default()),
         ("waits for", children(compensation)),
         ("parked", word(&compensation["reason"])),
@@ -252,6 +285,7 @@ pub(super) async fn stop(
     let answer = service.send(&call.waiting(CHILDREN_WAIT_MAX)).await?;
     let execution = service.describe_execution(arn).await?;
     let status = match execution["status"].as_str() {
+        Some("RUNNING") if is_parked_by_code(&execution) => "parked by its code, and has nothing to skip",
         Some("RUNNING") if is_parked(&execution) => {
             aside(&advice(&short(&arn.into())));
             "parked in its compensation"

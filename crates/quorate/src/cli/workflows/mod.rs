@@ -4,6 +4,7 @@
 //! are needed for what an SDK has created in another region, and for another account than the cluster's.
 //! With `--output json`, answers are printed as the API gives them.
 
+mod code;
 pub mod commit;
 mod executions;
 mod history;
@@ -89,6 +90,9 @@ pub enum WorkflowCommand {
     /// Run one state of a definition, with a mock or with its real task.
     #[command(after_help = test_state::EXAMPLES)]
     TestState(Box<test_state::TestState>),
+    /// Be the engine of a library's tests of workflows that are code, on standard input and output.
+    #[command(hide = true)]
+    TestEngine,
     /// Start an execution, and print its name.
     #[command(after_help = r#"Examples:
   quorate workflow start order '{"sku": 7}'
@@ -124,7 +128,8 @@ pub enum WorkflowCommand {
     /// Continue an execution from the step that failed, or resume its parked compensation.
     #[command(after_help = "Examples:
   quorate workflow redrive order:first --follow
-  quorate workflow redrive order:first --latest     after `quorate workflow update` has mended the definition")]
+  quorate workflow redrive order:first --latest     after `quorate workflow update` has mended the definition
+  quorate workflow redrive checkout:17 --build 1.4.1     for code that was parked")]
     Redrive {
         /// `MACHINE:NAME`, or an ARN.
         execution: String,
@@ -134,6 +139,9 @@ pub enum WorkflowCommand {
         /// Go on under the present definition of the state machine.
         #[arg(long, conflicts_with = "under")]
         latest: bool,
+        /// For a workflow that is code: go on with the workers of this build.
+        #[arg(long, conflicts_with_all = ["under", "latest"])]
+        build: Option<String>,
         /// Print events to standard error until it ends, and then its output. Fail unless it succeeds.
         #[arg(long, short)]
         follow: bool,
@@ -203,6 +211,13 @@ pub enum WorkflowCommand {
   quorate workflow count
   quorate workflow count order --since 24h")]
     Count(search::Search),
+    /// Show the builds of a workflow that is code, and which of them no execution needs any more.
+    #[command(after_help = "Example:
+  quorate workflow builds checkout")]
+    Builds {
+        /// The name of the workflow.
+        machine: String,
+    },
     /// Show how many tasks of each activity wait, and when a worker last polled.
     #[command(after_help = "Example:
   quorate workflow queues")]
@@ -311,12 +326,12 @@ pub async fn workflow(remote: &Remote, command: WorkflowCommand) -> anyhow::Resu
         WorkflowCommand::History { execution, follow: true } => {
             history::follow(service, &execution_arn(&execution)?).await
         }
-        WorkflowCommand::Redrive { execution, under, latest, follow } => {
+        WorkflowCommand::Redrive { execution, under, latest, build, follow } => {
             let (arn, version) = (execution_arn(&execution)?, under.or(latest.then(|| "$LATEST".to_owned())));
             if follow {
-                executions::rerun(service, &arn, version).await
+                executions::rerun(service, &arn, version, build).await
             } else {
-                executions::redrive(service, &arn, version).await
+                executions::redrive(service, &arn, version, build).await
             }
         }
         WorkflowCommand::Signal { execution, name, payload, id } => {
@@ -333,6 +348,8 @@ pub async fn workflow(remote: &Remote, command: WorkflowCommand) -> anyhow::Resu
         }
         WorkflowCommand::List { search, status, limit } => search::list(service, search, status, limit).await,
         WorkflowCommand::Count(search) => search::count(service, search).await,
+        WorkflowCommand::Builds { machine } => code::builds(service, &machine).await,
+        WorkflowCommand::TestEngine => code::test_engine(),
         WorkflowCommand::Queues => search::queues(service).await,
         WorkflowCommand::Shards => shards::list(remote).await,
         WorkflowCommand::Reshard { shards } => shards::reshard(remote, shards).await,
@@ -356,7 +373,10 @@ pub async fn workflow(remote: &Remote, command: WorkflowCommand) -> anyhow::Resu
 impl WorkflowCommand {
     /// Whether the command reads a file first, and may need no cluster. If it then needs one, it learns the account itself.
     fn begins_offline(&self) -> bool {
-        matches!(self, Self::Create { .. } | Self::Validate { .. } | Self::Test(_) | Self::Graph { .. })
+        matches!(
+            self,
+            Self::Create { .. } | Self::Validate { .. } | Self::Test(_) | Self::TestEngine | Self::Graph { .. }
+        )
     }
 }
 

@@ -43,6 +43,7 @@ pub(super) fn route(operation: &str, mut members: Map<String, Value>) -> Option<
         "Quorate.PutSchedule" => (Method::PUT, "workflows/{stateMachineArn}/schedules/{name}"),
         "Quorate.DeleteSchedule" => (Method::DELETE, "workflows/{stateMachineArn}/schedules/{name}"),
         "Quorate.PauseSchedule" => (Method::PATCH, "workflows/{stateMachineArn}/schedules/{name}"),
+        "Quorate.ListBuilds" => (Method::GET, "workflows/{stateMachineArn}/builds"),
         "Quorate.ListTriggers" => (Method::GET, "workflows/{stateMachineArn}/triggers"),
         "Quorate.PutTrigger" => (Method::PUT, "workflows/{stateMachineArn}/triggers/{name}"),
         "Quorate.DeleteTrigger" => (Method::DELETE, "workflows/{stateMachineArn}/triggers/{name}"),

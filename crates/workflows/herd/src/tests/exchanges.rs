@@ -7,7 +7,7 @@ fn wish(reports: Vec<Report>, tasks_max: usize) -> Exchange {
 }
 
 fn result(assignment: &Assignment) -> Report {
-    Report { token: assignment.task.token.clone(), progress: Progress::Succeeded("{}".to_owned()) }
+    Report { token: assignment.task.token.clone(), progress: Progress::Succeeded("{}".to_owned()), decision: None }
 }
 
 fn heartbeat(assignment: &Assignment) -> Report {
@@ -100,7 +100,7 @@ async fn only_a_claim_without_a_report_is_offered_again() {
     let [kept, lost] = take(&herd, 2).await.try_into().expect("two tasks wait");
     assert_eq!(herd.exchanges.exchange(wish(vec![heartbeat(&kept)], 0)).await.receipts, [Receipt::Accepted]);
     let [again] = take(&herd, 2).await.try_into().expect("one task is offered again");
-    assert_eq!((again.task.token, again.is_redelivered, lost.is_redelivered), (lost.task.token, true, false));
+    assert_eq!((again.task.token, again.task.is_redelivered, lost.task.is_redelivered), (lost.task.token, true, false));
 
     let steps = herd.monitor.counts().steps;
     assert_eq!(herd.exchanges.exchange(wish(vec![heartbeat(&kept)], 0)).await.receipts, [Receipt::Accepted]);

@@ -12,7 +12,7 @@ use super::duplicates::duplicate_state;
 use super::object::{Field, Object};
 use super::parser::{Current, Location, Parser};
 use super::task::SECONDS_MAX;
-use super::{Definition, Diagnostic, Kind, Language, Resource, Saga, Unknown};
+use super::{Definition, Diagnostic, Kind, Language, Resource, Saga, State, Unknown};
 use crate::{Host, json};
 
 /// The longest definition. Source: AWS's quotas.
@@ -34,7 +34,11 @@ impl Definition {
                 parser.text(machine, "Version");
                 let timeout_seconds = parser.count(machine, "TimeoutSeconds", 0..=SECONDS_MAX);
                 let saga = parser.saga(machine);
-                Some((parser.branch(machine)?, timeout_seconds, saga))
+                let start_at = match machine.take("Code") {
+                    Some(code) => parser.code(code)?,
+                    None => parser.branch(machine)?,
+                };
+                Some((start_at, timeout_seconds, saga))
             })
         });
         parser.finish(head)
@@ -62,6 +66,7 @@ impl Definition {
         }
         self.states.values().find_map(|state| match &state.kind {
             _ if state.labels.is_some() => Some("Labels"),
+            Kind::Code { .. } => Some("Code"),
             Kind::Task(task) if task.is_at_most_once => Some("AtMostOnce"),
             Kind::Task(task) => task.compensate.as_ref()?.heartbeat_seconds.map(|_| "HeartbeatSeconds in Compensate"),
             _ => None,
@@ -70,18 +75,19 @@ impl Definition {
 
     /// The ARNs of the activities that its tasks and their compensations call.
     pub fn activities(&self) -> BTreeSet<&str> {
-        let mut resources = Vec::new();
-        for state in self.states.values() {
-            let Kind::Task(task) = &state.kind else { continue };
-            resources.push(&task.resource);
-            let Some(compensate) = &task.compensate else { continue };
-            resources.push(&compensate.resource);
-            if let Unknown::QueryThenUndo(query) = &compensate.unknown {
-                resources.push(query);
-            }
-        }
-        let arns = resources.into_iter().map(|it| if let Resource::Activity(arn) = it { Some(&**arn) } else { None });
-        arns.flatten().collect()
+        self.states.values().flat_map(State::activities).collect()
+    }
+}
+
+impl State {
+    /// The ARNs of the activities that its task and its compensation call.
+    pub(super) fn activities(&self) -> impl Iterator<Item = &str> {
+        let task = if let Kind::Task(task) = &self.kind { Some(task) } else { None };
+        let compensate = task.and_then(|task| task.compensate.as_ref());
+        let query =
+            compensate.and_then(|it| if let Unknown::QueryThenUndo(query) = &it.unknown { Some(query) } else { None });
+        let resources = [task.map(|task| &task.resource), compensate.map(|it| &it.resource), query];
+        resources.into_iter().filter_map(|it| if let Some(Resource::Activity(arn)) = it { Some(&**arn) } else { None })
     }
 }
 

@@ -4,6 +4,7 @@
 //! Source: the Amazon States Language specification, and the developer guide of AWS Step Functions.
 
 mod choice;
+mod code;
 mod compensation;
 mod duplicates;
 mod flow;
@@ -26,6 +27,7 @@ use serde_json::Value;
 
 use crate::expression::{Condition, Path, ReferencePath, Template};
 
+pub use code::{BUILD_BYTES_MAX, CODE_STATE, Declared, STEP_SUFFIX, is_build};
 pub use machine::{DEFINITION_BYTES_MAX, NESTING_MAX, STATES_MAX};
 pub use outline::Outline;
 pub use parser::Diagnostic;
@@ -92,6 +94,8 @@ pub struct State {
     pub lock: Option<Template>,
     /// `Labels`, which evaluates to an object before the state is carried out.
     pub labels: Option<Template>,
+    /// Only in the picture of code: the commands that have followed this one.
+    pub followers: Vec<String>,
 }
 
 /// The type of a state, with the fields that only this type has. A pair of fields such as `Seconds` and `SecondsPath` is one
@@ -126,6 +130,11 @@ pub enum Kind {
     Parallel(Vec<String>),
     /// Runs a branch for each item.
     Map(Box<Map>),
+    /// Runs a function in a worker. It is the only state of its definition.
+    Code {
+        /// The build with which new executions begin.
+        build: String,
+    },
 }
 
 /// One of a `Choice` state's rules.

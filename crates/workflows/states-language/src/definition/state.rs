@@ -8,11 +8,35 @@ use super::Language::{JsonPath, Jsonata};
 use super::object::Object;
 use super::parser::Parser;
 use super::task::SECONDS_MAX;
-use super::{Kind, State};
+use super::{Kind, Language, State};
 use crate::expression::{Path, ReferencePath};
 use crate::time;
 
 const TYPES: [&str; 8] = ["Task", "Wait", "Pass", "Succeed", "Fail", "Choice", "Parallel", "Map"];
+
+impl State {
+    /// A state without any field.
+    pub(crate) fn blank(type_name: &'static str, language: Language) -> Self {
+        Self {
+            language,
+            type_name,
+            kind: Kind::Succeed,
+            next: None,
+            input_path: Some(Path::root()),
+            arguments: None,
+            result_selector: None,
+            result_path: Some(ReferencePath::root()),
+            output_path: Some(Path::root()),
+            output: None,
+            assign: None,
+            retriers: Vec::new(),
+            catchers: Vec::new(),
+            lock: None,
+            labels: None,
+            followers: Vec::new(),
+        }
+    }
+}
 
 impl Parser<'_> {
     pub(super) fn state(&mut self, object: &mut Object) -> Option<State> {
@@ -27,23 +51,8 @@ impl Parser<'_> {
         }
         let works = matches!(kind, "Task" | "Parallel" | "Map");
         (self.current.language, self.current.has_result) = (language, works);
-        let mut state = State {
-            language,
-            type_name: kind,
-            kind: Kind::Succeed,
-            next: None,
-            input_path: Some(Path::root()),
-            arguments: None,
-            result_selector: None,
-            result_path: Some(ReferencePath::root()),
-            output_path: Some(Path::root()),
-            output: None,
-            assign: None,
-            retriers: Vec::new(),
-            catchers: Vec::new(),
-            lock: None,
-            labels: object.take("Labels").and_then(|field| self.object_template(field)),
-        };
+        let labels = object.take("Labels").and_then(|field| self.object_template(field));
+        let mut state = State { labels, ..State::blank(kind, language) };
         if kind != "Fail" {
             state.input_path = self.data_path(object, "InputPath");
             state.output_path = self.data_path(object, "OutputPath");

@@ -12,7 +12,7 @@ use super::map_run::child_name;
 use super::{
     ActivityTask, Agenda, Call, Callee, Description, Execution, Mutant, OperationState, Start, Status, TaskId,
 };
-use crate::definition::Resource;
+use crate::definition::{Resource, STEP_SUFFIX};
 use crate::json;
 
 impl Execution {
@@ -25,7 +25,7 @@ impl Execution {
             if let Some(attempt) = branch.attempt()
                 && let (Resource::Activity(arn), Stage::Offered | Stage::Released) = (&attempt.resource, &attempt.stage)
             {
-                agenda.activities.push((attempt.task, arn.clone()));
+                agenda.activities.push((attempt.task, self.queue_of(arn)));
             }
             agenda.calls.extend(branch.call().filter(|_| !self.follows_chore(branch)));
         }
@@ -67,11 +67,14 @@ impl Execution {
 
     /// What a worker gets for a task that is offered or claimed.
     pub fn activity(&self, task: TaskId) -> Option<ActivityTask> {
-        self.branches.values().find_map(|branch| {
+        self.branches.iter().find_map(|(id, branch)| {
             let attempt = branch.attempt().filter(|attempt| attempt.task == task)?;
-            matches!(attempt.resource, Resource::Activity(_)).then(|| ActivityTask {
-                input: attempt.arguments.to_string(),
+            let Resource::Activity(arn) = &attempt.resource else { return None };
+            Some(ActivityTask {
+                input: if self.decides(*id) { self.question()? } else { attempt.arguments.to_string() },
                 operation_id: branch.operation_id.clone().unwrap_or_default(),
+                was_claimed: attempt.stage != Stage::Offered,
+                code: self.code_task(*id, arn),
             })
         })
     }
@@ -79,7 +82,9 @@ impl Execution {
     /// The tasks of activities, whether they are offered or claimed: each with its activity's ARN and its input.
     pub fn activity_tasks(&self) -> impl Iterator<Item = (TaskId, &str, &str)> {
         self.branches.values().filter_map(Branch::attempt).filter_map(|attempt| match &attempt.resource {
-            Resource::Activity(arn) => Some((attempt.task, arn.as_str(), &*attempt.arguments)),
+            Resource::Activity(arn) => {
+                Some((attempt.task, arn.strip_suffix(STEP_SUFFIX).unwrap_or(arn), &*attempt.arguments))
+            }
             _ => None,
         })
     }
@@ -166,8 +171,8 @@ impl Execution {
     /// The same without the input and the output, which may be large.
     pub fn describe_briefly(&self) -> Description {
         let end = self.end.as_ref();
-        let active = self.branches.values().filter(|branch| !matches!(branch.phase, Phase::Halted));
-        let active_states: BTreeSet<&str> = active.map(|branch| branch.state.as_str()).collect();
+        let active = self.branches.iter().filter(|(id, it)| !matches!(it.phase, Phase::Halted) && !self.decides(**id));
+        let active_states: BTreeSet<&str> = active.map(|(_, branch)| branch.state.as_str()).collect();
         Description {
             start: Start { input: String::new(), ..self.start.clone() },
             status: self.status(),

@@ -163,7 +163,7 @@ impl Run<'_, '_> {
         let (id, attempt) = self.find(task, |attempt| matches!(attempt.stage, Stage::Offered | Stage::Released))?;
         attempt.deadline = attempt.timeouts.seconds.map(|seconds| now + seconds * 1000);
         attempt.heartbeat_deadline = attempt.timeouts.heartbeat_seconds.map(|seconds| now + seconds * 1000);
-        if mem::replace(&mut attempt.stage, Stage::Claimed) == Stage::Offered {
+        if mem::replace(&mut attempt.stage, Stage::Claimed) == Stage::Offered && !self.execution.decides(id) {
             self.emit(id, "ActivityStarted", Details::new().optional("workerName", worker.as_deref()));
         }
         Ok(())
@@ -196,9 +196,17 @@ impl Run<'_, '_> {
         let (id, attempt) = self.find(task, Attempt::has_token_out)?;
         if attempt.stage == Stage::Calling {
             attempt.early = Some(answer); // the history has `TaskSubmitted` first
-        } else {
-            self.wake(id);
-            self.answer(id, answer);
+            return Ok(());
+        }
+        match answer {
+            Answer::Success(_) if self.execution.decides(id) => return Err(Refusal::TaskGone),
+            Answer::Failure { error, cause } if self.execution.decides(id) => {
+                self.park_code(&cause.or(error).unwrap_or_default());
+            }
+            answer => {
+                self.wake(id);
+                self.answer(id, answer);
+            }
         }
         Ok(())
     }
@@ -294,7 +302,7 @@ impl Run<'_, '_> {
         let (kind, details) = attempt.event(["ActivityTimedOut", "LambdaFunctionTimedOut", "TaskTimedOut"]);
         self.emit(id, kind, details.failure(&fault.error, &fault.cause));
         self.cancel(id, &attempt);
-        self.report(id, Outcome::Failed(fault, Verdict::Unknown));
+        self.report(id, Outcome::Failed(fault, Verdict::Unknown), None);
     }
 
     /// Gives up on an attempt whose outcome has not arrived.
@@ -321,7 +329,7 @@ impl Run<'_, '_> {
         let (kind, details) = match &outcome {
             Outcome::Done(result) if json::fits(result, DATA_BYTES_MAX) => {
                 let (kind, details) = attempt.event(["ActivitySucceeded", "LambdaFunctionSucceeded", "TaskSucceeded"]);
-                (kind, details.data("output", &output.unwrap_or_else(|| text(result))))
+                (kind, details.data("output", &output.clone().unwrap_or_else(|| text(result))))
             }
             Outcome::Done(_) => failed(&Fault::too_large(&self.execution.branch(id).state)),
             Outcome::Failed(fault, _) => failed(fault),
@@ -336,13 +344,13 @@ impl Run<'_, '_> {
             }
             _ => {} // a further call keeps its number, so that the callee repeats its answer and not its effect
         }
-        self.report(id, outcome);
+        self.report(id, outcome, output);
     }
 
-    fn report(&mut self, id: BranchId, outcome: Outcome) {
+    fn report(&mut self, id: BranchId, outcome: Outcome, output: Option<Text>) {
         match self.execution.compensation {
             Some(_) => self.on_compensator_ended(id, outcome),
-            None => self.on_task_ended(id, outcome),
+            None => self.on_task_ended(id, outcome, output),
         }
     }
 

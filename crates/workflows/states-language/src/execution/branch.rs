@@ -67,6 +67,9 @@ pub(super) struct Branch {
     /// The history that the branch has written since it last waited for something.
     #[serde(default, skip_serializing_if = "is_default")]
     pub idle_bytes: u64,
+    /// It is a command that holds a lock, and the function was told so. From the fourth version on.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub was_granted: bool,
     /// Covers its visit to the state. From the fourth version on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub span: Option<OpenSpan>,

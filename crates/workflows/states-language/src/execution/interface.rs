@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::branch::is_default;
-use super::{Event, Export, Labels, Outage, Reading, Signal, Verdict, Version};
+use super::{CodeTask, Decision, Event, Export, Labels, Outage, Reading, Signal, Verdict, Version};
 use crate::definition::{Definition, Resource};
 use crate::host::Host;
 use crate::mock_file::TestCase;
@@ -229,6 +229,13 @@ pub enum Input {
     Admit,
     /// A signal arrives. Needs [`Version::FOURTH`].
     Signal(Signal),
+    /// The function of a workflow that is code has gone on. Needs [`Version::FOURTH`].
+    Decide {
+        /// What has let it go on.
+        basis: Basis,
+        /// What it has done.
+        decision: Arc<Decision>,
+    },
     /// `UpdateMapRun`.
     UpdateMapRun {
         /// The map run.
@@ -240,6 +247,15 @@ pub enum Input {
         /// The new `ToleratedFailurePercentage`.
         tolerated_percentage: Option<f64>,
     },
+}
+
+/// What gives a worker the right to a decision.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Basis {
+    /// It has this decision task.
+    Task(TaskId),
+    /// It has just reported the result of this command.
+    Result(u64),
 }
 
 /// Why an input does not apply.
@@ -277,7 +293,7 @@ pub struct CallFailure {
 pub struct Agenda {
     /// When to apply [`Input::Tick`].
     pub due: Option<Millis>,
-    /// The tasks to offer to workers, each with its activity's ARN.
+    /// The tasks to offer to workers, each with its queue: the ARN of its activity, or of its state machine with `/BUILD`.
     pub activities: Vec<(TaskId, String)>,
     /// The calls to make.
     pub calls: Vec<TaskId>,
@@ -290,6 +306,10 @@ pub struct ActivityTask {
     pub input: String,
     /// The same for all attempts of one operation.
     pub operation_id: String,
+    /// Whether a worker has claimed it before.
+    pub was_claimed: bool,
+    /// For a task of a build.
+    pub code: Option<CodeTask>,
 }
 
 /// Something that the engine does at least once, for as long as it is on the agenda. The engine cancels a call that

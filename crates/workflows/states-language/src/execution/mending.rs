@@ -25,6 +25,11 @@ impl Execution {
     /// # Errors
     /// What does not fit.
     pub fn check_fit(&self, old: &Definition, new: &Definition) -> Result<(), String> {
+        match (old.build(), new.build()) {
+            (Some(_), Some(_)) => return Ok(()), // the next replay finds out
+            (None, None) => {}
+            _ => return Err("one is code, and the other has states".into()),
+        }
         let compensator = self.compensation.as_ref().map(|compensation| compensation.branch);
         for (_, branch) in self.branches.iter().filter(|(id, _)| Some(**id) != compensator) {
             let name = &branch.state;

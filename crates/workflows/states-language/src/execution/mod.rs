@@ -22,6 +22,7 @@
 //! | `patience`, `waiting` | makes up for trouble of the engine; tells what has no end in sight |
 //! | `children` | stops the executions that this one no longer waits for |
 //! | `signals`, `labels`, `spans` | its inbox; the names by which it is found; its part of a trace |
+//! | `code` | a program that is a function in a worker: its decisions, commands and journal |
 //! | `mending` | whether it can go on under another definition |
 //! | `claims`, `mutant`, `version` | what each step asserts; bugs that checks must find; the forms in which an execution is stored |
 //!
@@ -33,6 +34,7 @@ pub(crate) mod attempt;
 mod branch;
 mod children;
 mod claims;
+mod code;
 mod compensation;
 mod context;
 mod event;
@@ -63,6 +65,7 @@ mod verdict;
 mod version;
 mod waiting;
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -71,12 +74,16 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::branch::Limits;
 use self::branch::{Branch, BranchId, Chore, Text, is_default};
+pub use self::code::{
+    COMMANDS_MAX, CodeTask, Command, DECISION_BYTES_MAX, Decision, Journal, SHOWN_BYTES_MAX, TaskKind,
+};
+use self::code::{Code, States};
 use self::compensation::Compensation;
 pub use self::compensation::SKIP;
 pub use self::event::Event;
 pub use self::interface::{
-    ActivityTask, Agenda, Call, CallFailure, Description, Input, OperationState, Refusal, Rule, Start, Status, Step,
-    TaskId,
+    ActivityTask, Agenda, Basis, Call, CallFailure, Description, Input, OperationState, Refusal, Rule, Start, Status,
+    Step, TaskId,
 };
 pub use self::items::{READ_BYTES_MAX, READER_FAILED};
 pub use self::jobs::{JOB_MEMBER, JOB_PREFIX};
@@ -147,13 +154,15 @@ pub struct Execution {
     /// How often each name of the test case was invoked. From the third version on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     mocked_invocations: BTreeMap<String, u64>,
-    /// Since when it waits for its turn under a limit, and does nothing. This and the next two from the fourth version on.
+    /// Since when it waits for its turn under a limit, and does nothing. This and the next three from the fourth version on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     queued: Option<Millis>,
     #[serde(default, skip_serializing_if = "Inbox::is_unused")]
     inbox: Inbox,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     span: Option<OpenSpan>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    code: Option<Box<Code>>,
     /// The spans that the engine has yet to take.
     #[serde(skip)]
     ended_spans: Vec<Span>,
@@ -182,7 +191,8 @@ impl Execution {
     /// left, the agenda is due at once.
     pub fn start(start: Start, step: &mut Step) -> Self {
         let mut execution = Self { start, started: step.now, ..Self::default() };
-        let mut run = Run::new(&mut execution, step);
+        let states = States::new();
+        let mut run = Run::new(&mut execution, step, &states);
         run.on_start();
         run.proceed();
         execution
@@ -191,7 +201,8 @@ impl Execution {
     /// Makes an execution that does nothing until [`Input::Admit`]. Needs [`Version::FOURTH`].
     pub fn start_queued(start: Start, step: &mut Step) -> Self {
         let mut execution = Self { start, started: step.now, queued: Some(step.now), ..Self::default() };
-        let mut run = Run::new(&mut execution, step);
+        let states = States::new();
+        let mut run = Run::new(&mut execution, step, &states);
         run.on_start();
         run.proceed();
         execution
@@ -217,7 +228,8 @@ impl Execution {
     /// Makes an execution that was stopped before it began. It has done nothing, and can be redriven.
     pub fn start_stopped(start: Start, step: &mut Step) -> Self {
         let mut execution = Self { start, started: step.now, ..Self::default() };
-        let mut run = Run::new(&mut execution, step);
+        let states = States::new();
+        let mut run = Run::new(&mut execution, step, &states);
         run.on_start();
         let _ = run.on_stop(None, None); // an input that is not valid has ended it already
         execution
@@ -234,10 +246,12 @@ impl Execution {
             {
                 Input::Park { reason: None }
             }
+            Input::Decide { basis, decision } => return self.on_decision(basis, &decision, step),
             input => input,
         };
         let may_park = self.is_parked() || matches!(input, Input::Park { .. });
-        let mut run = Run::new(self, step);
+        let states = self.declared_states();
+        let mut run = Run::new(self, step, &states);
         match input {
             Input::Tick => run.on_tick(),
             Input::Outage { .. } if run.execution.breaks(Mutant::CountsOutages) => {}
@@ -255,13 +269,14 @@ impl Execution {
             Input::Park { reason } => run.on_park(reason)?,
             Input::Redrive => run.on_redrive()?,
             Input::Admit => run.on_admit()?,
+            Input::Decide { .. } => unreachable!("a decision has a run of its own, which knows the new states"),
             Input::Signal(signal) => run.on_signal(&signal)?,
             Input::UpdateMapRun { arn, concurrency_max, tolerated_count, tolerated_percentage } => {
                 run.on_update_map_run(&arn, concurrency_max, tolerated_count, tolerated_percentage)?;
             }
         }
         run.proceed();
-        if run.execution.is_parked() && !may_park {
+        if run.execution.is_compensating() && run.execution.is_parked() && !may_park {
             run.assert_may_park();
         }
         Ok(())
@@ -275,6 +290,11 @@ impl Execution {
 
     fn breaks(&self, mutant: Mutant) -> bool {
         self.mutant == Some(mutant)
+    }
+
+    /// The states that a step can meet beside those of the definition.
+    fn declared_states(&self) -> States {
+        self.code.as_ref().map(|code| code.states.clone()).unwrap_or_default()
     }
 
     fn is_express(&self) -> bool {

@@ -33,4 +33,8 @@ pub enum Mutant {
     ParksOnRepeatedStop,
     /// A signal that is repeated counts again.
     ForgetsSignalIds,
+    /// A decision counts whatever decision it follows.
+    TakesAnyDecision,
+    /// A signal is lost if code cancels its wait before it has seen the signal.
+    DropsCancelledSignals,
 }

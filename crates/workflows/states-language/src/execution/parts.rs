@@ -141,9 +141,11 @@ impl Execution {
         }
         let output = self.end.as_mut().and_then(|end| end.output.as_mut());
         self.long_input.iter_mut().chain(output).for_each(&mut *visit);
+        self.code.iter_mut().flat_map(|code| code.described_texts()).for_each(&mut *visit);
         if needs == Needs::Description {
             return;
         }
+        self.code.iter_mut().for_each(|code| code.visit_texts(visit));
         for branch in self.branches.values_mut() {
             branch.visit_texts(visit);
         }

@@ -17,6 +17,7 @@ use super::branch::{BranchId, Phase, Stage};
 use super::fault::Fault;
 use super::run::Run;
 use super::{CallFailure, Refusal, TaskId, Verdict};
+use crate::definition::Kind;
 use crate::time::Millis;
 
 /// The error of a task with `AtMostOnce` that would have to be repeated.
@@ -102,6 +103,6 @@ impl Run<'_, '_> {
     }
 
     fn is_at_most_once(&self, id: BranchId) -> bool {
-        !self.execution.is_compensating() && self.task_named(&self.execution.branch(id).state).is_at_most_once
+        !self.execution.is_compensating() && matches!(&self.state(id).kind, Kind::Task(task) if task.is_at_most_once)
     }
 }

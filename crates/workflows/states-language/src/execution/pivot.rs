@@ -16,7 +16,7 @@ use alloc::string::String;
 
 use serde_json::Value;
 
-use super::branch::{BranchId, ROOT, text};
+use super::branch::{Branch, BranchId, ROOT, text};
 use super::fault::{Fault, Origin};
 use super::run::Run;
 use super::{End, Mutant, Refusal, Status, Version};
@@ -63,7 +63,15 @@ impl Run<'_, '_> {
     /// The branch `id` of the compensation has nothing left to do, and the execution is half done.
     pub fn on_half_done(&mut self, id: BranchId, end: &End) {
         let root = self.execution.branches.get(&ROOT);
-        if end.status == Status::Failed && root.is_some_and(|root| root.result.is_some()) {
+        let has_result = |root: &Branch| match root.fork.as_ref().filter(|_| self.execution.decides(ROOT)) {
+            Some(fork) => {
+                let commands = fork.halted.iter().map(|command| self.execution.branch(*command));
+                let mut failed = commands.filter(|command| !command.was_granted);
+                failed.next().is_some_and(|pivot| pivot.result.is_some()) && failed.next().is_none()
+            }
+            None => root.result.is_some(),
+        };
+        if end.status == Status::Failed && root.is_some_and(has_result) {
             return self.go_forward(id, self.execution.branch(id).previous);
         }
         let what = match (end.status, &end.error) {

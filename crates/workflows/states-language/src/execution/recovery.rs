@@ -13,7 +13,7 @@ use super::compensation::Compensation;
 use super::event::Details;
 use super::fault::{self, Fault, Origin, QUERY_EVALUATION_ERROR, RUNTIME};
 use super::run::{Extra, Run, events};
-use super::{End, Mutant, Refusal, Status};
+use super::{End, Mutant, Refusal, SKIP, Status};
 use crate::definition::{Kind, Retrier};
 
 /// How long after its end an execution can be redriven.
@@ -62,6 +62,7 @@ impl Run<'_, '_> {
         self.halt(id, Aborts::Untold);
         let branch = self.execution.branch(id);
         match branch.parent {
+            Some(parent) if !fault.is(RUNTIME) && self.execution.decides(parent) => self.on_command_failed(id, fault),
             Some(parent) if !fault.is(RUNTIME) => self.on_child_failed(parent, id, fault),
             _ => self.end(Status::Failed, fault, branch.previous),
         }
@@ -176,6 +177,7 @@ impl Run<'_, '_> {
         match (&self.execution.end, &self.execution.compensation) {
             (Some(_), _) => return Err(Refusal::Ended),
             (None, Some(_)) => self.skip_if_asked(error.as_deref()),
+            (None, None) if error.as_deref() == Some(SKIP) && self.execution.is_parked() => {} // code has nothing to skip
             (None, None) => self.end(Status::Aborted, Fault::reported(error, cause), 0),
         }
         Ok(())
@@ -184,6 +186,9 @@ impl Run<'_, '_> {
     /// Ends an execution without success, after its children and its compensation, if it has any.
     pub fn end(&mut self, status: Status, fault: Fault, previous: u64) {
         self.execution.queued = None;
+        if let Some(code) = &mut self.execution.code {
+            code.parked = None;
+        }
         if self.execution.branches.contains_key(&ROOT) {
             self.halt(ROOT, Aborts::Untold);
         }
@@ -234,7 +239,10 @@ impl Run<'_, '_> {
         let redriven = self.write(self.execution.events, "ExecutionRedriven", details);
         self.execution.start.missing_activities.clear();
         if self.execution.end.take().is_none() {
-            self.resume_compensation(redriven);
+            match self.execution.is_compensating() {
+                true => self.resume_compensation(redriven),
+                false => self.unpark_code(),
+            }
             return Ok(());
         }
         self.execution.span = self.new_span();
@@ -249,7 +257,7 @@ impl Run<'_, '_> {
         let branch = self.execution.branch_mut(id);
         branch.span = span;
         (branch.previous, branch.retries, branch.idle_bytes) = (after, Vec::new(), 0);
-        if !matches!(state.kind, Kind::Task(_) | Kind::Parallel(_) | Kind::Map(_)) {
+        if !matches!(state.kind, Kind::Task(_) | Kind::Parallel(_) | Kind::Map(_) | Kind::Code { .. }) {
             let details = Details::new().text("name", branch.state.as_str()).data("input", &branch.input);
             (branch.entered_after, branch.entered_at) = (after, self.step.now);
             self.execution.branch_mut(id).entered = self.emit(id, events(state)[0], details);

@@ -12,6 +12,7 @@ use core::cell::Cell;
 use serde_json::Value;
 
 use super::branch::{Branch, BranchId, Chore, Errand, Lock, Phase, ROOT, Text, text, value};
+use super::code::States;
 use super::event::{Details, Event};
 use super::fault::{DATA_LIMIT_EXCEEDED, Fault, RUNTIME};
 use super::flow::{Exit, Frame};
@@ -41,6 +42,8 @@ const NAME_BYTES_MAX: usize = 512;
 pub(super) struct Run<'r, 's> {
     pub execution: &'r mut Execution,
     pub step: &'r mut Step<'s>,
+    /// Those of the commands of code.
+    states: &'r States,
     /// The branches whose turn comes. An entry may be stale.
     pub queue: VecDeque<BranchId>,
     /// Nobody outside has seen a task with a larger id.
@@ -57,11 +60,11 @@ pub(super) enum Extra<'a> {
 }
 
 impl<'r, 's> Run<'r, 's> {
-    pub fn new(execution: &'r mut Execution, step: &'r mut Step<'s>) -> Self {
+    pub fn new(execution: &'r mut Execution, step: &'r mut Step<'s>, states: &'r States) -> Self {
         let ready =
             execution.branches.iter().filter(|(_, branch)| matches!(branch.phase, Phase::Ready | Phase::Forking));
         let queue = ready.map(|(id, _)| *id).collect();
-        Self { queue, last_public_id: execution.last_id, spent_bytes: 0, execution, step }
+        Self { queue, last_public_id: execution.last_id, spent_bytes: 0, execution, step, states }
     }
 
     pub fn on_start(&mut self) {
@@ -80,6 +83,9 @@ impl<'r, 's> Run<'r, 's> {
             Ok(input) if self.step.definition.states.contains_key(&first) => {
                 self.execution.branches.insert(ROOT, Branch::default());
                 self.enter(ROOT, first, text(&input));
+                if let Some(build) = self.step.definition.build() {
+                    self.create_code(build);
+                }
             }
             Ok(_) => self.end(Status::Failed, Fault::new(RUNTIME, format!("There is no state '{first}'.")), 0),
             Err(reason) => self.end(Status::Failed, Fault::new(RUNTIME, format!("Invalid input: {reason}")), 0),
@@ -122,6 +128,7 @@ impl<'r, 's> Run<'r, 's> {
                     _ if self.is_spent() => break,
                     Some(Phase::Waiting(_)) => Self::pass,
                     Some(Phase::Pausing(_)) => |run, id| run.schedule(id, Phase::Ready),
+                    Some(Phase::Attempting(_)) if self.execution.decides(id) => |run, _| run.offer_decision_again(),
                     Some(Phase::Attempting(_)) => Self::time_out,
                     _ => continue, // it is in the queue, or an earlier timer has aborted it
                 };
@@ -162,6 +169,7 @@ impl<'r, 's> Run<'r, 's> {
         if !self.execution.is_queued() {
             self.take_turns();
         }
+        self.execution.forget_states();
         if self.step.version >= Version::THIRD {
             self.execution.pack();
         }
@@ -215,7 +223,9 @@ impl<'r, 's> Run<'r, 's> {
             return self.lock(id, checked_name(name, "Lock")?);
         }
         match &state.kind {
+            Kind::Task(task) if task.resource.holds_lock() && self.execution.code.is_some() => self.hold_lock(id),
             Kind::Task(task) => self.start_task(id, task)?,
+            Kind::Code { .. } => self.run_code(),
             Kind::Parallel(_) | Kind::Map(_) if self.execution.branch(id).fork.is_some() => self.resume_fork(id)?,
             Kind::Parallel(branches) => self.start_parallel(id, branches.len())?,
             Kind::Map(map) => self.start_map(id, map)?,
@@ -265,18 +275,23 @@ impl<'r, 's> Run<'r, 's> {
             Ok(exit) => exit,
             Err(fault) => return self.fail(id, fault),
         };
+        let output = exit.output.as_ref().map_or_else(|| self.execution.branch(id).input.clone(), text);
+        let assigned = exit.assigned.into_iter().map(|(name, value)| (name, text(&value))).collect();
+        self.leave_with(id, output, assigned, exit.next);
+    }
+
+    pub fn leave_with(&mut self, id: BranchId, output: Text, assigned: Vec<(String, Text)>, next: Option<String>) {
         self.unlock(id);
         self.end_state_span(id, None);
         let kind = events(self.state(id))[1];
         let branch = self.execution.branch_mut(id);
-        let output = exit.output.as_ref().map_or_else(|| branch.input.clone(), text);
-        let assigned: Vec<_> = exit.assigned.into_iter().map(|(name, value)| (name, text(&value))).collect();
         branch.variables.extend(assigned.iter().cloned());
         let details = Details::new().text("name", branch.state.as_str()).data("output", &output).variables(assigned);
         let parent = branch.parent;
         self.emit(id, kind, details);
-        match (exit.next, parent) {
+        match (next, parent) {
             (Some(next), _) => self.enter(id, next, output),
+            (None, Some(parent)) if self.execution.decides(parent) => self.on_command_succeeded(id, output),
             (None, Some(parent)) => self.on_child_succeeded(parent, id, output),
             (None, None) => self.succeed(output),
         }
@@ -372,12 +387,13 @@ impl<'r, 's> Run<'r, 's> {
         self.step.now.saturating_add(seconds.saturating_mul(1000))
     }
 
-    pub fn state(&self, id: BranchId) -> &'s State {
+    pub fn state(&self, id: BranchId) -> &'r State {
         self.state_named(&self.execution.branch(id).state)
     }
 
-    pub fn state_named(&self, name: &str) -> &'s State {
-        self.step.definition.states.get(name).expect("a valid definition has every state that it refers to")
+    pub fn state_named(&self, name: &str) -> &'r State {
+        let state = self.step.definition.states.get(name).or_else(|| Some(&self.states.get(name)?.state));
+        state.expect("a valid definition has every state that it refers to, and code keeps those that are in use")
     }
 
     /// Evaluates expressions of the state that a branch is in.
@@ -437,7 +453,7 @@ pub(super) fn events(state: &State) -> [&'static str; 2] {
         Kind::WaitFor(_) | Kind::WaitUntil(_) => ["WaitStateEntered", "WaitStateExited"],
         Kind::Succeed => ["SucceedStateEntered", "SucceedStateExited"],
         Kind::Fail { .. } => ["FailStateEntered", "FailStateEntered"], // nothing leaves it
-        Kind::Parallel(_) => ["ParallelStateEntered", "ParallelStateExited"],
+        Kind::Parallel(_) | Kind::Code { .. } => ["ParallelStateEntered", "ParallelStateExited"],
         Kind::Map(_) => ["MapStateEntered", "MapStateExited"],
     }
 }

@@ -122,7 +122,7 @@ impl Run<'_, '_> {
             inbox.ids.pop_front();
         }
         match listener {
-            Some((_, id)) => self.hand_signal_to(id, signal.payload.as_str().into()),
+            Some((_, id)) => self.hand_signal_to(id, signal.name.clone(), signal.payload.as_str().into()),
             None => inbox.waiting.push((signal.name.clone(), signal.payload.as_str().into())),
         }
         Ok(())
@@ -138,13 +138,27 @@ impl Run<'_, '_> {
         };
         attempt.stage = Stage::Listening(name.into());
         if let Some(at) = self.execution.inbox.waiting.iter().position(|(other, _)| other == name) {
-            let (_, payload) = self.execution.inbox.waiting.remove(at);
-            self.hand_signal_to(id, payload);
+            let (name, payload) = self.execution.inbox.waiting.remove(at);
+            self.hand_signal_to(id, name, payload);
         }
     }
 
-    fn hand_signal_to(&mut self, id: BranchId, payload: Text) {
+    /// Takes back signals that code has not seen, the oldest first. They come before those in the inbox.
+    pub fn return_signals(&mut self, signals: Vec<(String, Text)>) {
+        let mut unwanted = Vec::new();
+        for (name, payload) in signals {
+            match self.execution.listener(Some(&name)) {
+                Some((_, id)) => self.hand_signal_to(id, name, payload),
+                None => unwanted.push((name, payload)),
+            }
+        }
+        self.execution.inbox.waiting.splice(..0, unwanted);
+    }
+
+    fn hand_signal_to(&mut self, id: BranchId, name: String, payload: Text) {
+        let command = self.execution.branch(id).index as u64;
         self.wake(id);
         self.conclude(id, Outcome::Done(value(&payload)), Some(payload));
+        self.note_signal(command, name);
     }
 }

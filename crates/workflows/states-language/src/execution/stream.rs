@@ -78,13 +78,15 @@ pub struct Export {
     pub is_optional: bool,
 }
 
-/// The two parts of a map run's spool. The numbers are a stored format.
+/// The parts of a spool. The numbers are a stored format.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Shelf {
     /// Results.
     Succeeded = 0,
     /// Children that ended otherwise.
     Failed = 1,
+    /// The decisions of a workflow that is code. Such an execution has no map runs, and numbers the runs of its function instead.
+    Journal = 2,
 }
 
 /// A change of the spool, which the engine must commit with its step.

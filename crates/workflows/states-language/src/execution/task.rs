@@ -11,12 +11,13 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use super::attempt::Outcome;
-use super::branch::{Attempt, BranchId, Phase, Timeouts, text, value};
+use super::branch::{Attempt, BranchId, Phase, Text, Timeouts, text, value};
 use super::fault::Fault;
 use super::flow::Frame;
 use super::run::{Extra, Run, checked_name};
 use super::{CallFailure, Mutant, Rule, Version};
 use crate::definition::{Combines, Kind, Pattern, Resource, Task};
+use crate::json::{self, DATA_BYTES_MAX};
 
 /// The evaluated fields of a task.
 pub(crate) struct Request {
@@ -41,7 +42,7 @@ impl Request {
         let credentials = task.credentials.as_ref().map(|template| frame.evaluate(template, &data)).transpose()?;
         // What is no string stays a role, which STS refuses. Without a role, the call would have the node's own key.
         let role = credentials.as_ref().map(|credentials| &credentials["RoleArn"]);
-        let role_arn = role.map(|role| role.as_str().map_or_else(|| crate::json::text(role), String::from));
+        let role_arn = role.map(|role| role.as_str().map_or_else(|| json::text(role), String::from));
         let mut affects = Vec::new();
         for template in &task.affects {
             let resource = checked_name(frame.string(template, "Affects", &data)?, "Affects")?;
@@ -59,7 +60,7 @@ impl Request {
     }
 }
 
-impl<'s> Run<'_, 's> {
+impl<'r> Run<'r, '_> {
     pub fn start_task(&mut self, id: BranchId, task: &Task) -> Result<(), Fault> {
         if let Some(result) = self.execution.branch_mut(id).result.take() {
             self.finish(id, value(&result));
@@ -87,7 +88,10 @@ impl<'s> Run<'_, 's> {
         let gives_token = if self.step.version >= Version::FOURTH { has_token } else { waits_for_token };
         let extra = if gives_token(&task.resource) { Extra::Token(task_id) } else { Extra::Nothing };
         let request = self.frame_on(id, &input, extra, |frame| Request::evaluate(frame, task))?;
-        let mut attempt = Attempt::new(task_id, task.resource.clone(), text(&request.arguments), request.timeouts);
+        // Code gets its data as it wrote them. Printed anew, `10.10` would be `10.1`.
+        let is_verbatim = self.execution.code.is_some() && request.arguments == input;
+        let arguments = if is_verbatim { self.execution.branch(id).input.clone() } else { text(&request.arguments) };
+        let mut attempt = Attempt::new(task_id, task.resource.clone(), arguments, request.timeouts);
         attempt.role_arn = request.role_arn;
         self.open_operation(id, task, &attempt)?;
         // A real execution with the same operation id must not find a mocked result.
@@ -151,17 +155,22 @@ impl<'s> Run<'_, 's> {
         self.make_attempt(id, *attempt);
     }
 
-    pub fn on_task_ended(&mut self, id: BranchId, outcome: Outcome) {
+    /// `written` is the result as its worker wrote it.
+    pub fn on_task_ended(&mut self, id: BranchId, outcome: Outcome, written: Option<Text>) {
         match outcome {
-            Outcome::Done(result) => match self.complete_operation(id, &result) {
-                Ok(()) => self.finish(id, result),
-                Err(fault) => self.fail(id, fault),
+            Outcome::Done(result) => match (self.complete_operation(id, &result), written) {
+                // The function may have gone on with exactly this text.
+                (Ok(()), Some(written)) if self.execution.code.is_some() && json::fits(&result, DATA_BYTES_MAX) => {
+                    self.leave_with(id, written, Vec::new(), None);
+                }
+                (Ok(()), _) => self.finish(id, result),
+                (Err(fault), _) => self.fail(id, fault),
             },
             Outcome::Failed(fault, _) => self.fail(id, fault),
         }
     }
 
-    pub fn task_named(&self, name: &str) -> &'s Task {
+    pub fn task_named(&self, name: &str) -> &'r Task {
         match &self.state_named(name).kind {
             Kind::Task(task) => task,
             _ => unreachable!("only a Task state has operations"),

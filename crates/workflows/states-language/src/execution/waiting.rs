@@ -8,7 +8,7 @@ use alloc::string::String;
 
 use super::branch::{Attempt, Branch, Phase, Stage};
 use super::{Execution, JOB_PREFIX};
-use crate::definition::Resource;
+use crate::definition::{Resource, STEP_SUFFIX};
 use crate::time::Millis;
 
 /// With so many retries, a task counts as stuck despite its heartbeats.
@@ -26,8 +26,13 @@ impl Execution {
             return Some("It waits for its turn under the limit of its state machine.".into());
         }
         let (branch, what) = self.longest_wait()?;
-        let activity = match branch.attempt().map(|attempt| &attempt.resource) {
-            Some(Resource::Activity(arn)) => format!(" Its activity is {}.", arn.rsplit(':').next().unwrap_or(arn)),
+        let activity = match (branch.attempt().map(|attempt| &attempt.resource), self.build()) {
+            (Some(Resource::Activity(arn)), Some(build)) if arn.ends_with(STEP_SUFFIX) => {
+                format!(" Its build is {build}.")
+            }
+            (Some(Resource::Activity(arn)), _) => {
+                format!(" Its activity is {}.", arn.rsplit(':').next().unwrap_or(arn))
+            }
             _ => String::new(),
         };
         Some(format!("'{}' {what}.{activity}", branch.state))

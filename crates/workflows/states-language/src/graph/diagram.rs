@@ -161,7 +161,9 @@ impl<'d> Planner<'d, '_> {
                 });
                 links.push(Link { from: parts.len(), to, label, is_error });
             }
-            if state.next.is_none() && !matches!(state.kind, Kind::Choice { .. } | Kind::Fail { .. }) {
+            if state.next.is_none()
+                && !matches!(state.kind, Kind::Choice { .. } | Kind::Fail { .. } | Kind::Code { .. })
+            {
                 last.push(parts.len());
             }
             parts.push(with_loops(self.state(name, state), &loops));
@@ -220,7 +222,7 @@ fn arranged(parts: Vec<Diagram<'_>>, links: Vec<Link>) -> Diagram<'_> {
 }
 
 fn exits(state: &State) -> Vec<Exit<'_>> {
-    let mut all = Vec::from_iter(state.next.iter().map(|next| (next, String::new(), false)));
+    let mut all = Vec::from_iter(state.next.iter().chain(&state.followers).map(|next| (next, String::new(), false)));
     if let Kind::Choice { rules, default } = &state.kind {
         all.extend(
             rules.iter().map(|rule| (&rule.next, rule.condition.to_string().replace("$states.input.", ""), false)),

@@ -4,10 +4,12 @@
 //! |------|------|
 //! | `layout` | places the boxes of any directed graph |
 //! | `diagram` | the boxes and arrows of a definition |
+//! | `commands` | the states that code has asked for |
 //! | `visit`, `replay` | a stay in a state; reads a history as such visits |
 //! | `progress` | counts the visits and the transitions, of all iterations or of one |
 //! | `svg` | draws a diagram with its marks |
 
+mod commands;
 mod diagram;
 mod layout;
 mod progress;
@@ -15,6 +17,7 @@ mod replay;
 mod svg;
 mod visit;
 
+pub use commands::with_commands;
 pub use diagram::{Arrow, Diagram, Shape};
 pub use progress::{Iteration, Progress, Transition};
 pub use replay::Replay;

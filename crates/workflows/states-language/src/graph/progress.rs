@@ -10,7 +10,7 @@ use core::iter::successors;
 
 use super::Mark;
 use super::visit::{Purpose, Visit, indexes, scopes};
-use crate::definition::Definition;
+use crate::definition::{CODE_STATE, Definition};
 
 /// The visits of an execution.
 pub struct Progress<'d> {
@@ -104,6 +104,11 @@ impl<'d> Progress<'d> {
             match visit.predecessor.map(|predecessor| &self.visits[predecessor]) {
                 Some(before) => count(Some(before.state), Some(visit.state), before.mark == Mark::Failed),
                 None if at == 0 => count(None, Some(visit.state), false),
+                None if self.definition.states[visit.state].type_name != CODE_STATE
+                    && self.definition.build().is_some() =>
+                {
+                    count(Some(CODE_STATE), Some(visit.state), false);
+                }
                 None => {} // the first state of a branch has no arrow
             }
             let state = &self.definition.states[visit.state];

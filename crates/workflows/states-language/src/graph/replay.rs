@@ -23,7 +23,7 @@ use serde_json::Value;
 use super::Mark;
 use super::progress::Progress;
 use super::visit::{Purpose, Scope, Visit, indexes, scopes};
-use crate::definition::Definition;
+use crate::definition::{CODE_STATE, Definition};
 
 /// How much of a state's name the events of its compensation have.
 const UNDONE_NAME_CHARS_MAX: usize = 65;
@@ -36,7 +36,8 @@ pub struct Replay<'d> {
     /// The state whose visits keep their data.
     detailed: Option<&'d str>,
     visits: Vec<Visit<'d>>,
-    /// What each event belongs to.
+    /// What each event belongs to, from the one with the id `first_event` on.
+    first_event: u64,
     places: Vec<Option<Place>>,
     active: BTreeSet<usize>,
     /// The visits that a redrive has revived, and that have had no event since.
@@ -70,6 +71,7 @@ impl<'d> Replay<'d> {
             containers: containers(definition),
             detailed,
             visits: Vec::new(),
+            first_event: 1,
             places: Vec::new(),
             active: BTreeSet::new(),
             resuming: Vec::new(),
@@ -80,6 +82,9 @@ impl<'d> Replay<'d> {
 
     /// Takes the next event, as `GetExecutionHistory` has it.
     pub fn on_event(&mut self, event: Value) {
+        if self.places.is_empty() {
+            self.first_event = event["id"].as_u64().unwrap_or(1); // code that starts anew drops its past
+        }
         let mut told = self.take_apart(event);
         let visit = match told.kind.as_str() {
             "MapIterationStarted" => {
@@ -108,7 +113,9 @@ impl<'d> Replay<'d> {
     pub fn finish(mut self, active_states: Option<&[String]>) -> Progress<'d> {
         if let Some(names) = active_states {
             let names: BTreeSet<_> = names.iter().map(String::as_str).collect();
-            self.halt(None, |all, at| all[at].purpose == Purpose::Work && !names.contains(all[at].state));
+            self.halt(None, |all, at| {
+                all[at].purpose == Purpose::Work && all[at].kind != CODE_STATE && !names.contains(all[at].state)
+            });
         }
         Progress::new(self.definition, self.containers, self.visits)
     }
@@ -120,7 +127,7 @@ impl<'d> Replay<'d> {
         Told {
             kind: event["type"].as_str().unwrap_or_default().into(),
             previous,
-            after: previous.checked_sub(1).and_then(|at| *self.places.get(at as usize)?),
+            after: previous.checked_sub(self.first_event).and_then(|at| *self.places.get(at as usize)?),
             at: event["timestamp"].as_f64().unwrap_or_default(),
             details: details.unwrap_or_default(),
         }
@@ -137,7 +144,8 @@ impl<'d> Replay<'d> {
         let iteration = told.after.filter(|place| place.started.is_some());
         let left = told.visit().filter(|at| self.visits[*at].has_exited);
         let predecessor = left.filter(|at| self.leads_to(*at, state));
-        let is_entered_again = !matches!(self.definition.states[state].type_name, "Task" | "Map" | "Parallel");
+        let is_entered_again =
+            !matches!(self.definition.states[state].type_name, "Task" | "Map" | "Parallel" | CODE_STATE);
         if is_entered_again
             && iteration.is_none()
             && predecessor.is_none()
@@ -338,7 +346,7 @@ impl<'d> Replay<'d> {
         self.visits.push(Visit {
             state,
             purpose,
-            event: self.places.len() as u64 + 1,
+            event: self.first_event + self.places.len() as u64,
             mark: Mark::Active,
             entered: told.at,
             ended: None,
@@ -418,6 +426,7 @@ impl<'d> Replay<'d> {
     fn leads_to(&self, at: usize, state: &str) -> bool {
         let from = &self.definition.states[self.visits[at].state];
         match self.visits[at].mark {
+            _ if from.followers.iter().any(|follower| follower == state) => true,
             Mark::Failed => self.catches_to(at, state),
             _ => from.type_name == "Choice" || from.next.as_deref() == Some(state),
         }

@@ -30,7 +30,7 @@ const SINCE: Parameter =
 const UNTIL: Parameter = query("until", "Only those that started until then.");
 const ERROR: Parameter = query("error", "Only those that ended with the error of this name.");
 const LABEL: Parameter = query("label", "Only those with this label: `NAME=VALUE`. It may be given several times.");
-const EXECUTION: Parameter = in_path("execution", "`MACHINE:NAME`, or an ARN.").example("nap:first");
+pub(super) const EXECUTION: Parameter = in_path("execution", "`MACHINE:NAME`, or an ARN.").example("nap:first");
 const MAP: Parameter = query("map", "With `iteration`: leaves out the other iterations of this `Map` state.");
 const ITERATION: Parameter = query("iteration", "An index such as `2`, or `2.0` in a `Map` within a `Map`.");
 
@@ -290,6 +290,10 @@ shapes! {
         waits[?]: Vec<WaitingTask>,
         /// The names of the signals that no task has taken.
         unreadSignals[?]: Vec<String>,
+        /// If it is code, the build whose workers run it.
+        build[?]: String,
+        /// What its code shows. JSON as text.
+        state[?]: String,
         /// Its trace in OpenTelemetry.
         traceId[?]: String,
         traceHeader[?]: String,
@@ -382,6 +386,8 @@ shapes! {
         clientToken[?]: String,
         /// Goes on under another definition: the number of a version, the name of an alias, or `$LATEST`.
         version[?]: Either<String, u32>,
+        /// For code: goes on with the workers of this build.
+        build[?]: String,
     }
     ExecutionHistory {
         events: Vec<Object>,
@@ -429,6 +435,8 @@ shapes! {
         clientToken[?]: String,
         /// Goes on under another definition: the number of a version, the name of an alias, or `$LATEST`.
         version[?]: Either<String, u32>,
+        /// For code: goes on with the workers of this build.
+        build[?]: String,
     }
     Redriven { redriveDate: Date }
     Park { reason[?]: String }

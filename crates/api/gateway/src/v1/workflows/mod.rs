@@ -8,11 +8,12 @@
 //! | `limit`, and `next` with the path of the next page | `maxResults`, `nextToken` |
 //! | a status of HTTP, and `exception` beside `error` | an exception |
 //!
-//! `machines`, `executions`, `tasks`, `policies` and `triggers` declare the routes, with the members that `shapes` gives them.
+//! `machines`, `builds`, `executions`, `tasks`, `policies` and `triggers` declare the routes, with the members that `shapes` gives them.
 //! `translation` makes the operation, `batches` makes many of one request, and `queues` adds what all nodes know of workers.
 //! `shards` has the routes that are no operation.
 
 mod batches;
+pub(super) mod builds;
 pub(super) mod executions;
 pub(super) mod machines;
 pub(super) mod policies;

@@ -141,6 +141,8 @@ shapes! {
         reports[?]: Vec<TaskReport>,
         /// Names or ARNs. Each needs the right to run it, and one has to exist.
         activities[?]: Vec<String>,
+        /// Each is `WORKFLOW/BUILD`, and needs the right to change that workflow.
+        builds[?]: Vec<String>,
         maxTasks[?]: u32,
         /// How long to wait for a task. A request with reports never waits.
         waitMillis[?]: u32,
@@ -153,6 +155,8 @@ shapes! {
         output[?]: Value,
         error[?]: String,
         cause[?]: String,
+        /// What the code of a workflow does next. JSON, or text that holds JSON.
+        decision[?]: Document,
     }
     ExchangeAnswer {
         /// For a request without reports, the indexes of the activities that do not exist.
@@ -161,7 +165,7 @@ shapes! {
         tasks: Vec<AssignedTask>,
     }
     AssignedTask {
-        /// The index of its activity in the request.
+        /// The index of its activity in the request. The builds count on from the activities.
         activity: u32,
         taskToken: String,
         /// Text that holds JSON.
@@ -171,5 +175,18 @@ shapes! {
         traceParent[?]: String,
         /// Begin such a task only after a heartbeat for it was accepted.
         redelivered: bool,
+        code[?]: TaskOfBuild,
+    }
+    TaskOfBuild {
+        kind: String = ["decision", "step", "undo", "query"],
+        /// Its ARN.
+        execution: String,
+        run: String,
+        /// The time of the execution, in milliseconds since 1970.
+        time: f64,
+        /// The function to call.
+        step[?]: String,
+        /// The command whose outcome the result will be, if a decision may come with that result.
+        command[?]: u32,
     }
 }

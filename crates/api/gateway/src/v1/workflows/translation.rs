@@ -70,6 +70,7 @@ pub(super) fn with_parameters(mut operation: Operation, query: &Query, account: 
             "name_exact" => ("nameExact", value.into()),
             "since" => ("sinceMillis", moment(parameter, &value)?.into()),
             "until" => ("untilMillis", moment(parameter, &value)?.into()),
+            "from" => ("from", value.parse::<u64>().map_err(|_| Refused::bad_request("`from` is a number"))?.into()),
             "wait" => ("waitMillis", millis(parameter, &value)?.into()),
             "reverse" => ("reverseOrder", boolean(parameter, &value)?.into()),
             "data" => ("includeExecutionData", boolean(parameter, &value)?.into()),
@@ -180,22 +181,28 @@ fn qualify_versions(members: &mut Map<String, Value>, machine_arn: &str) -> Resu
     Ok(())
 }
 
-/// Makes ARNs of the names of activities, and text of each output.
+/// Makes ARNs of the names of activities and builds, and text of each output and decision.
 fn complete_exchange(account: &str, members: &mut Map<String, Value>) -> Result<(), Refused> {
     for activity in members.get_mut("activities").and_then(Value::as_array_mut).into_iter().flatten() {
         if let Value::String(name) = activity {
             *name = arn(account, "activity", name);
         }
     }
+    for build in members.get_mut("builds").and_then(Value::as_array_mut).into_iter().flatten() {
+        if let Value::String(name) = build {
+            *name = arn(account, "stateMachine", name);
+        }
+    }
     let reports = members.get_mut("reports").and_then(Value::as_array_mut).into_iter().flatten();
     for (member, value) in reports.filter_map(Value::as_object_mut).flatten() {
         match member.as_str() {
-            "output" if !value.is_string() => *value = value.to_string().into(),
-            "taskToken" | "output" | "error" | "cause" => {}
+            "output" | "decision" if !value.is_string() => *value = value.to_string().into(),
+            "taskToken" | "output" | "error" | "cause" | "decision" => {}
             // A misspelled result would count as a heartbeat.
             unknown => {
-                let why =
-                    format!("a report has no member `{unknown:.80}`, only `taskToken`, `output`, `error`, `cause`");
+                let why = format!(
+                    "a report has no member `{unknown:.80}`, only `taskToken`, `output`, `error`, `cause`, `decision`"
+                );
                 return Err(Refused::bad_request(why));
             }
         }

@@ -41,9 +41,11 @@ fn of_machine(MachineEnds { machine, ended, failed }: &MachineEnds) -> String {
 
 fn of_queue(UnservedQueue { activity, tasks, age_ms }: &UnservedQueue) -> String {
     let (name, age) = (short("activity", activity), approximate(Duration::from_millis(*age_ms)));
-    format!(
-        "no worker asks for tasks of the activity {name}: its queue has {tasks}, and the next has waited {age}. Start a worker"
-    )
+    let owner = match short("stateMachine", activity).split_once('/') {
+        Some((workflow, build)) => format!("the workflow {workflow}, build {build}"),
+        None => format!("the activity {name}"),
+    };
+    format!("no worker asks for tasks of {owner}: its queue has {tasks}, and the next has waited {age}. Start a worker")
 }
 
 /// The name in an ARN, if commands take that name for this ARN.

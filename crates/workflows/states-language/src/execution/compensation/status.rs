@@ -17,14 +17,17 @@ impl Execution {
         self.compensation.is_some()
     }
 
-    /// Whether the compensation waits for a person.
+    /// Whether the compensation, or the code, waits for a person.
     pub fn is_parked(&self) -> bool {
         self.parking_reason().is_some()
     }
 
-    /// Why the compensation waits for a person, if it does.
+    /// Why the compensation, or the code, waits for a person, if it does.
     pub fn parking_reason(&self) -> Option<&str> {
-        self.compensation.as_ref()?.parked.as_deref()
+        match &self.compensation {
+            Some(compensation) => compensation.parked.as_deref(),
+            None => self.code.as_ref()?.parked.as_deref(),
+        }
     }
 
     /// Whether all that keeps the execution from its end are children that it has stopped.
@@ -50,7 +53,7 @@ impl Execution {
 
     pub(in crate::execution) fn describe_compensation(&self) -> Option<Value> {
         let status = match &self.compensation {
-            Some(Compensation { parked: Some(_), .. }) => "PARKED",
+            _ if self.is_parked() => "PARKED",
             Some(_) => "RUNNING",
             None if self.ledger.is_empty() => return None,
             None if self.end.is_some() => "COMPLETED",
@@ -67,12 +70,15 @@ impl Execution {
         let done = self.ledger.iter().filter(|operation| operation.state == OperationState::Compensated).count();
         let mut description =
             json!({"status": status, "done": done, "total": operations.len(), "operations": operations});
-        if let Some(Compensation { end, parked, failing, .. }) = &self.compensation {
+        if let Some(reason) = self.parking_reason() {
+            description["reason"] = reason.into();
+        }
+        if let Some(Compensation { end, failing, .. }) = &self.compensation {
             if let Some((error, count)) = failing {
                 description["failing"] = json!({"error": error, "attempts": count});
             }
             description["endsAs"] = end.status.name().into();
-            for (name, text) in [("error", &end.error), ("cause", &end.cause), ("reason", parked)] {
+            for (name, text) in [("error", &end.error), ("cause", &end.cause)] {
                 if let Some(text) = text {
                     description[name] = text.as_str().into();
                 }
