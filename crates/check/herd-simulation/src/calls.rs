@@ -129,6 +129,10 @@ pub fn start_workers(world: &Arc<World>) {
             tokio::spawn(workers::run(Arc::clone(world)));
         }
     }
+    // At least two workers have functions in memory, and race each other.
+    for _ in (0..2).filter(|_| world.state().has_code) {
+        tokio::spawn(workers::run(Arc::clone(world)));
+    }
 }
 
 pub async fn poll(world: Arc<World>, node: usize, activity: String) {

@@ -3,6 +3,7 @@
 //! | file | what |
 //! |------|------|
 //! | `machines` | draws the definitions, with parents and children |
+//! | `code` | workflows that are code, and their workers' memory and replay |
 //! | `node`, `store` | the cluster under the engine: shards, heads, clocks |
 //! | `services`, `calls` | what tasks call, with its effects; the way there, and the workers |
 //! | `datasets` | what map runs read and write, and whether each item is there once |
@@ -17,6 +18,7 @@
 //! to be checked.
 
 mod calls;
+mod code;
 mod datasets;
 mod faults;
 mod growth;
@@ -56,7 +58,7 @@ const AFTERMATH: Duration = Duration::from_secs(8);
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What must happen in some history, since the claims would otherwise hold for no good reason.
-const SOMETIMES: [&str; 27] = [
+const SOMETIMES: [&str; 31] = [
     "succeeded",
     "failed",
     "aborted",
@@ -84,6 +86,10 @@ const SOMETIMES: [&str; 27] = [
     "signalled",
     "triggered",
     "an event repeated",
+    "decided with a result",
+    "a decision overtaken",
+    "replayed",
+    "started anew",
 ];
 
 /// What a history can refute.
@@ -121,6 +127,8 @@ pub enum Guarantee {
     Triggers,
     /// Each change of a status is delivered at least once, and no other.
     Events,
+    /// The journal of code is one chain of decisions, which its function would make again.
+    Journal,
     /// No assertion of the engine fails.
     Assertions,
 }
@@ -153,6 +161,7 @@ impl fmt::Display for Flaw {
             Guarantee::Signals => "each signal is taken once",
             Guarantee::Triggers => "each message starts exactly one execution",
             Guarantee::Events => "each change of a status is delivered",
+            Guarantee::Journal => "the journal of code can be replayed",
             Guarantee::Assertions => "no assertion fails",
         };
         write!(formatter, "{claim}: {}", self.reason)
@@ -372,7 +381,12 @@ async fn live(world: Arc<World>) {
 
 async fn connect(world: &Arc<World>) {
     if world.state().is_connected {
-        tokio::join!(limits::crowd(world), messages::signal(world), messages::trigger(world));
+        let letters = async {
+            if world.state().has_code {
+                code::send_letters(world).await;
+            }
+        };
+        tokio::join!(limits::crowd(world), messages::signal(world), messages::trigger(world), letters);
     }
 }
 

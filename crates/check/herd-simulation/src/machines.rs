@@ -7,6 +7,7 @@
 use quorate_checker::simulate::Draw;
 use serde_json::{Map, Value, json};
 
+use crate::code::{self, Functions, Stage};
 use crate::node::HOME;
 
 /// Ends the name of a machine that keeps its steps however it ends.
@@ -34,17 +35,21 @@ pub fn machine_arn(name: &str) -> String {
     format!("{HOME}:stateMachine:{name}")
 }
 
-/// Returns names and definitions. The last machine is the outermost.
-pub fn draw(draw: &mut Draw) -> Vec<(String, Value)> {
+/// Returns names and definitions. The last machine is the outermost. With `functions`, most are code, and their functions go there.
+pub fn draw(draw: &mut Draw, mut functions: Option<&mut Functions>) -> Vec<(String, Value)> {
     let levels = 1 + draw.below(DEPTHS.len() as u64 + 1).min(DEPTHS.len() as u64 - 1) as usize;
     let mut generator =
         Generator { draw, state_count: 0, child: None, has_timeout: false, has_pivot: false, has_undo: false };
     let mut machines = Vec::new();
     for level in (0..levels).rev() {
-        let (name, definition) = generator.machine(level);
+        let (name, mut definition) = generator.machine(level);
+        if let Some(functions) = functions.as_mut().filter(|_| !generator.one_in(4)) {
+            functions.insert(name.clone(), generator.function(level, &mut definition));
+        }
         generator.child = Some(machine_arn(&name));
         machines.push((name, definition));
     }
+    functions.into_iter().for_each(code::add_mailbox);
     machines
 }
 
@@ -98,6 +103,35 @@ impl Generator<'_> {
         }
         definition["Saga"] = json!({"OnFailure": "KEEP", "OnAbort": "KEEP", "OnTimeout": "KEEP"});
         (format!("m{level}{KEEPS}"), definition)
+    }
+
+    /// Replaces a definition by code with the same limits.
+    fn function(&mut self, level: usize, definition: &mut Value) -> Vec<Stage> {
+        *definition = code::definition_like(definition);
+        self.has_pivot = false;
+        let mut stages: Vec<_> = (0..=self.draw.below(4)).map(|_| self.stage()).collect();
+        if self.one_in(4) {
+            stages.push(Stage::default());
+        }
+        if self.has_pivot && level > 0 && !self.has_timeout {
+            definition["TimeoutSeconds"] = json!(30); // as in `machine`
+        }
+        stages
+    }
+
+    fn stage(&mut self) -> Stage {
+        let (is_race, catches, locks) = (self.one_in(4), self.one_in(3), self.has_timeout && self.one_in(4));
+        self.has_undo = false;
+        let mut commands = Vec::new();
+        for _ in 0..*self.draw.pick(&[1, 1, 2, 3]) {
+            let (name, mut state) = self.state(Place { depth: 0, child_type: None }).swap_remove(0);
+            state
+                .as_object_mut()
+                .expect("a state is an object")
+                .retain(|field, _| !["Catch", "ResultPath"].contains(&field.as_str()));
+            commands.push((name, if self.one_in(4) { state } else { code::with_own_steps(&state) }));
+        }
+        Stage { commands, is_race, catches, locks }
     }
 
     fn states(&mut self, place: Place) -> States {

@@ -33,7 +33,10 @@ pub enum Intervention {
 
 pub async fn create_machines(world: &World) {
     must(world, "CreateActivity", json!({"name": "work"})).await;
-    let machines = machines::draw(&mut world.state().draw);
+    let machines = {
+        let state = &mut *world.state();
+        machines::draw(&mut state.draw, state.has_code.then_some(&mut state.functions))
+    };
     for (name, definition) in machines {
         create_machine(world, &name, &definition).await;
         world.state().judge.outermost = name;

@@ -17,6 +17,7 @@ use quorate_herd::time::{sleep, timeout};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
+use crate::code::{self, Memory};
 use crate::faults::{LATE_MS_MAX, Mishap, Way};
 use crate::machines::{activity, machine_arn};
 use crate::node::{Anybody, NODE_COUNT};
@@ -51,11 +52,12 @@ struct Worker {
     world: Arc<World>,
     /// The reports for the next request.
     outbox: Arc<Mutex<Vec<Report>>>,
+    memory: Memory,
 }
 
 /// Runs a worker, which does any number of tasks at once.
 pub async fn run(world: Arc<World>) {
-    let worker = Worker { world, outbox: Arc::default() };
+    let worker = Worker { world, outbox: Arc::default(), memory: Memory::default() };
     loop {
         if worker.exchange(Vec::new(), 1 + worker.world.below(3)).await.is_none() {
             sleep(PAUSE).await;
@@ -83,8 +85,10 @@ impl Worker {
     /// Sends one request to any node, begins the tasks of its answer, and returns the receipts.
     async fn exchange(&self, reports: Vec<Value>, tasks_max: usize) -> Option<Vec<Value>> {
         let world = &self.world;
-        let request =
-            json!({"reports": reports, "activities": [activity()], "maxTasks": tasks_max, "waitMillis": 60_000});
+        let builds = code::builds(&world.state().functions);
+        let request = json!({
+            "reports": reports, "activities": [activity()], "builds": builds, "maxTasks": tasks_max, "waitMillis": 60_000,
+        });
         let mishap = world.state().mishap(Way::Call, "an exchange");
         match mishap {
             Some(Mishap::Unsent | Mishap::Lost) => return None,
@@ -124,21 +128,30 @@ impl Worker {
 
     async fn work(self, task: Value) {
         let heartbeat = json!({"taskToken": task["taskToken"]});
-        if task["redelivered"] == true && !self.report(&heartbeat).await {
+        if task["redelivered"] == true && self.report(&heartbeat).await != "accepted" {
             return;
         }
-        let mut working = std::pin::pin!(calls::perform(&self.world, &task));
-        let result = match timeout(CONFIRM_AFTER, &mut working).await {
-            Some(result) => result,
-            None => tokio::join!(working, self.report(&heartbeat)).0,
-        };
-        if let Some((_, report)) = result {
-            self.report(&report).await;
+        if task.get("code").is_none() {
+            if let Some((_, report)) = self.confirming(calls::perform(&self.world, &task), &heartbeat).await {
+                self.report(&report).await;
+            }
+        } else if let Some(answer) = self.confirming(self.memory.perform(&self.world, &task), &heartbeat).await {
+            let receipt = self.report(&answer.report).await;
+            self.memory.on_receipt(&self.world, answer, &receipt);
         }
     }
 
-    /// Repeats a report until it has a receipt, and returns whether it was accepted.
-    async fn report(&self, report: &Value) -> bool {
+    /// Sends a heartbeat if the work takes a while.
+    async fn confirming<T>(&self, work: impl Future<Output = T>, heartbeat: &Value) -> T {
+        let mut working = std::pin::pin!(work);
+        match timeout(CONFIRM_AFTER, &mut working).await {
+            Some(result) => result,
+            None => tokio::join!(working, self.report(heartbeat)).0,
+        }
+    }
+
+    /// Repeats a report until it has a receipt, and returns that.
+    async fn report(&self, report: &Value) -> Value {
         loop {
             let (answer, answered) = oneshot::channel();
             lock(&self.outbox).push((report.clone(), answer));
@@ -151,7 +164,7 @@ impl Worker {
                 }
             }
             match answered.await {
-                Ok(receipt) if receipt != "unknown" => return receipt == "accepted",
+                Ok(receipt) if receipt != "unknown" => return receipt,
                 _ => sleep(PAUSE).await,
             }
         }
@@ -176,7 +189,7 @@ impl State {
 
     fn on_receipt(&mut self, report: &Value, receipt: &Value) {
         let token = report["taskToken"].as_str().unwrap_or_default();
-        let is_heartbeat = report.get("output").is_none() && report.get("error").is_none();
+        let is_heartbeat = ["output", "error", "decision"].iter().all(|member| report.get(member).is_none());
         let is_open = self.deliveries.open.values().flatten().any(|open| open == token);
         if receipt == "accepted" && is_heartbeat {
             self.deliveries.confirmed.insert(token.to_owned());

@@ -9,6 +9,7 @@ use quorate_checker::simulate::Draw;
 use quorate_herd::time::Instant;
 use tokio::sync::Notify;
 
+use crate::code::Functions;
 use crate::faults::Faults;
 use crate::growth::Homes;
 use crate::judge::Judge;
@@ -53,6 +54,9 @@ pub struct State {
     pub listed: Listed,
     /// Whether this history has limits, signals, triggers and status events. They need the newest feature level.
     pub is_connected: bool,
+    /// Whether some of its workflows are code, which needs the same.
+    pub has_code: bool,
+    pub functions: Functions,
     pub limited: Limited,
     pub messages: Messages,
     pub log: Log,
@@ -77,6 +81,8 @@ impl World {
             faults.has_upgrade || matches!(settings.mutant, Some(Mutant::LeavesChildren | Mutant::TrustsWallClock));
         let state = State {
             is_connected: !is_old && seed.is_multiple_of(3),
+            has_code: !is_old && seed.is_multiple_of(3) && seed % 12 < 6,
+            functions: Functions::new(),
             limited: Limited::default(),
             messages: Messages::default(),
             faults,

@@ -153,3 +153,16 @@ fn limits_hold_in_rare_histories() {
         assert!(report.failure.is_none(), "{report}");
     }
 }
+
+#[test]
+fn a_decision_that_counts_after_any_other_is_refuted() {
+    assert_refuted(Guarantee::Journal, Mutant::Interpreter(|execution| execution.breaking(Rule::TakesAnyDecision)));
+}
+
+#[test]
+fn a_signal_that_is_lost_with_a_cancelled_wait_is_refuted() {
+    assert_refuted(
+        Guarantee::Signals,
+        Mutant::Interpreter(|execution| execution.breaking(Rule::DropsCancelledSignals)),
+    );
+}
