@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+import quorate
 from botocore.exceptions import ClientError
 from rig import Cluster, RefusedError, b64, until
 
@@ -110,3 +111,32 @@ def test_signals_limits_triggers_and_tokens_need_their_rights(cluster, keys):
         ("runner", "author", "DELETE /v1/executions/shop-sends:run", None),
     ):
         assert (ask(refused, request, body).status, ask(allowed, request, body).status) == (403, 200), request
+
+
+def test_code_has_the_rights_of_its_author_and_takes_decisions_only_from_that_user(cluster, keys):
+    author, runner, root = (quorate.Client(cluster.endpoints, user=user, password="secret") for user in ("author", "runner", "root"))
+
+    def decide(client, **members):
+        def exchange(**body):
+            return client.request("POST", "/v1/tasks/exchange", json.dumps({"builds": ["shop-code/one"], **body}), 30)[1]
+
+        [claimed] = exchange(waitMillis=20_000)["tasks"]
+        asked = json.loads(claimed["input"])
+        decision = {"id": claimed["taskToken"][-32:], "after": asked["after"], "build": "one", "time": 0, **members}
+        exchange(reports=[{"taskToken": claimed["taskToken"], "decision": decision}], maxTasks=0)
+        return asked["outcomes"]
+
+    def put(key):
+        return {"name": "put", "state": json.dumps(task("quorate:txn")), "input": json.dumps({"Then": [{"Put": {"Key": key, "Value": "v"}}]})}
+
+    assert [client.request("POST", "/v1/workflows/shop-code/builds", '{"build": "one"}')[0] for client in (runner, author)] == [403, 200]
+    runner.start("shop-code")
+    decide(author, commands=[put("bank/code")])
+    assert decide(author, outcomes=[0], end={"output": "1"})[0]["error"] == "States.Permissions"
+
+    foreign = {"name": "pack", "state": json.dumps(task("pack")), "input": "1"}
+    for client, command, words in ((root, put("shop/code"), "is not the user who had registered"), (author, foreign, "may not run the activity")):
+        handle = runner.start("shop-code")
+        decide(client, commands=[command])
+        assert words in handle.describe()["compensation"]["reason"]
+    assert root.get("shop/code") is None

@@ -12,9 +12,10 @@ import concurrent.futures
 import contextlib
 import ssl
 import threading
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
+import time
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from . import election
 from .client import Client as BlockingClient
@@ -25,22 +26,25 @@ from .lease import Lease as BlockingLease
 from .lock import Lock as BlockingLock
 from .node import ANSWER_WITHIN_S, Body, Headers
 from .renewal import Renewed
+from .target import Target as BlockingTarget
 from .txn import Compare, Operation, Outcome
 from .watch import Change
 from .watch import Watch as BlockingWatch
-from .worker import Task, name_of
+from .worker import Task, call_in_loop, name_of
 from .worker import Worker as BlockingWorker
+from .workflows.handle import Handle as BlockingHandle
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-__all__ = ["Client", "Fenced", "Lease", "Lock", "Watch", "Worker"]
+    from .workflows.context import Context
+
+__all__ = ["Client", "Fenced", "Handle", "Lease", "Lock", "Target", "Watch", "Worker"]
 
 T = TypeVar("T")
+R = TypeVar("R")
+R_co = TypeVar("R_co", covariant=True)
 F = TypeVar("F", bound=Callable[[Any, Task], Awaitable[Any]])
-
-#: How often a worker looks whether a task was cancelled, in seconds.
-CANCEL_CHECK_S = 0.1
 
 
 class Client:
@@ -111,17 +115,11 @@ class Client:
 
     async def lease(self, duration: int = 10) -> Lease:
         """A new lease, which a thread renews."""
-        granting = on_own_thread(lambda: self._client.lease(duration))
+        return Lease(await obtain(lambda: self._client.lease(duration), BlockingLease.revoke))
 
-        def revoke_unwanted(granted: concurrent.futures.Future[BlockingLease]) -> None:
-            if granted.exception() is None:
-                on_own_thread(granted.result().revoke)
-
-        try:
-            return Lease(await asyncio.wrap_future(granting))
-        except asyncio.CancelledError:
-            granting.add_done_callback(revoke_unwanted)  # or it would be renewed for ever
-            raise
+    async def register(self, service: str, address: str, *, settings: Mapping[str, Any] | None = None, duration: int = 10, campaign: bool = False) -> Target:
+        """Makes the server at `address` a target of a service of the proxy, until it leaves. Call this once the server listens."""
+        return Target(await obtain(lambda: BlockingTarget(self._client, service, address, settings, duration, campaign), BlockingTarget.leave))
 
     async def leader(self, name: str) -> Leader | None:
         """The leader of an election, or None if nobody leads."""
@@ -137,11 +135,80 @@ class Client:
         finally:
             stop.set()
 
+    @overload
+    async def start(
+        self, workflow: Callable[[Context, T], Awaitable[R]], data: T, /, *, name: str | None = None, labels: Mapping[str, str] | None = None, priority: int = 0
+    ) -> Handle[R]: ...
+
+    @overload
+    async def start(
+        self, workflow: Callable[[Context], Awaitable[R]], /, *, name: str | None = None, labels: Mapping[str, str] | None = None, priority: int = 0
+    ) -> Handle[R]: ...
+
+    @overload
+    async def start(
+        self, workflow: str, data: Any = None, /, *, name: str | None = None, labels: Mapping[str, str] | None = None, priority: int = 0
+    ) -> Handle[Any]: ...
+
+    async def start(
+        self, workflow: Any, data: Any = None, /, *, name: str | None = None, labels: Mapping[str, str] | None = None, priority: int = 0
+    ) -> Handle[Any]:
+        """Starts an execution, or finds the one that has this name and this input."""
+        return Handle(await asyncio.to_thread(self._client.start, workflow, data, name=name, labels=labels, priority=priority))
+
+    @overload
+    def execution(self, workflow: Callable[..., Awaitable[R]], name: str) -> Handle[R]: ...
+
+    @overload
+    def execution(self, workflow: str, name: str) -> Handle[Any]: ...
+
+    def execution(self, workflow: Any, name: str) -> Handle[Any]:
+        """The handle of an execution that was started before."""
+        return Handle(self._client.execution(workflow, name))
+
     async def request(
         self, method: str, path: str, body: Body = None, timeout: float | None = ANSWER_WITHIN_S, headers: Headers | None = None
     ) -> tuple[int, Any]:
         """The status and the answer of any request. A write that is cancelled may still be done."""
         return await asyncio.to_thread(self._client.request, method, path, body, timeout, headers)
+
+
+class Handle(Generic[R_co]):
+    """One execution of a workflow."""
+
+    def __init__(self, handle: BlockingHandle[R_co]) -> None:
+        self._handle = handle
+        self.workflow, self.name = handle.workflow, handle.name
+
+    async def result(self, timeout: float | None = None) -> R_co:
+        """Waits for the end, through any outage. Raises `ExecutionFailed`, or `TimeoutError` after `timeout` seconds."""
+        until = None if timeout is None else time.monotonic() + timeout
+        while True:
+            ended = await asyncio.wrap_future(on_own_thread(lambda: self._handle._wait(until)))
+            if ended:
+                return ended[0]
+
+    async def signal(self, name: str, data: Any = None, *, id: str | None = None) -> None:
+        """Sends a signal, which waits in the execution until it is taken. Of several with the same `id`, only the first counts."""
+        await asyncio.to_thread(self._handle.signal, name, data, id=id)
+
+    async def stop(self, cause: str | None = None) -> None:
+        """Stops the execution, which then undoes its steps."""
+        await asyncio.to_thread(self._handle.stop, cause)
+
+    @overload
+    async def state(self) -> Any: ...
+
+    @overload
+    async def state(self, kind: type[T]) -> T | None: ...
+
+    async def state(self, kind: Any = Any) -> Any:
+        """What the workflow has last given to `ctx.show`, or None."""
+        return await asyncio.to_thread(self._handle.state, kind)
+
+    async def describe(self) -> dict[str, Any]:
+        """The execution as `/v1` shows it, with `status`, `build` and `compensation`."""
+        return await asyncio.to_thread(self._handle.describe)
 
 
 class Fenced:
@@ -246,6 +313,24 @@ class Lease:
         await asyncio.wrap_future(on_own_thread(lambda: self._lease.__exit__(kind, error, trace)))
 
 
+class Target:
+    """A registered server. `async with` removes it at its end."""
+
+    def __init__(self, target: BlockingTarget) -> None:
+        self._target = target
+        self.service, self.address = target.service, target.address
+
+    async def leave(self) -> None:
+        """Removes the target, even if the task is cancelled meanwhile. Let the server go on for about a second."""
+        await asyncio.wrap_future(on_own_thread(self._target.leave))
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
+        await asyncio.wrap_future(on_own_thread(lambda: self._target.__exit__(kind, error, trace)))
+
+
 class Watch:
     """The changes of keys, for `async for`. A wait that is cancelled loses no change. `async with` closes the watch at its end."""
 
@@ -313,14 +398,7 @@ class Worker:
             return self.activity(name_of(name))(name)
 
         def register(function: F) -> F:
-            async def supervise(data: Any, task: Task) -> Any:
-                running = asyncio.ensure_future(function(data, task))
-                while not running.done() and not task.cancelled.is_set():
-                    await asyncio.wait([running], timeout=CANCEL_CHECK_S)
-                running.cancel()
-                return await running
-
-            self._worker.activity(name)(lambda data, task: asyncio.run_coroutine_threadsafe(supervise(data, task), self._loop).result())
+            self._worker.activity(name)(lambda data, task: call_in_loop(lambda: function(data, task), task, self._loop))
             return function
 
         return register
@@ -328,17 +406,37 @@ class Worker:
     async def run(self) -> None:
         """Does tasks until `stop` is called or this is cancelled. In both cases it first finishes and reports the tasks that it has."""
         self._loop = asyncio.get_running_loop()
-        running = asyncio.wrap_future(on_own_thread(self._worker.run))
-        try:
-            await asyncio.shield(running)
-        except asyncio.CancelledError:
-            self.stop()
-            await running
-            raise
+        await run_worker(self._worker)
 
     def stop(self) -> None:
         """Makes `run` take no more tasks, and return when it has finished those that it has."""
         self._worker.stop()
+
+
+async def run_worker(worker: BlockingWorker) -> None:
+    """Runs a worker. A cancellation stops it, and waits for its tasks."""
+    running = asyncio.wrap_future(on_own_thread(worker.run))
+    try:
+        await asyncio.shield(running)
+    except asyncio.CancelledError:
+        worker.stop()
+        await running
+        raise
+
+
+async def obtain(begin: Callable[[], T], end: Callable[[T], object]) -> T:
+    """What `begin` makes. If the task is cancelled meanwhile, `end` gets it instead, or it would be renewed for ever."""
+    beginning = on_own_thread(begin)
+
+    def end_unwanted(begun: concurrent.futures.Future[T]) -> None:
+        if begun.exception() is None:
+            on_own_thread(lambda: end(begun.result()))
+
+    try:
+        return await asyncio.wrap_future(beginning)
+    except asyncio.CancelledError:
+        beginning.add_done_callback(end_unwanted)
+        raise
 
 
 def on_own_thread(work: Callable[[], T]) -> concurrent.futures.Future[T]:

@@ -20,8 +20,8 @@ import secrets
 import socket
 import ssl
 import threading
-from collections.abc import Iterable, Iterator
-from typing import Any
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from . import election, keys, txn
 from .election import Leader
@@ -31,8 +31,17 @@ from .lease import Lease
 from .lock import Lock
 from .login import LOGIN_PATH, Login
 from .node import ANSWER_WITHIN_S, Body, Headers, Unanswered, addresses, ask, whole
+from .target import Target
 from .txn import Compare, Delete, Operation, Outcome, Put
 from .watch import Watch
+from .workflows import handle
+from .workflows.handle import Handle
+
+if TYPE_CHECKING:
+    from .workflows.context import Context
+
+T = TypeVar("T")
+R = TypeVar("R")
 
 #: Where a cluster is looked for if neither the program nor `QUORATE_ENDPOINTS` names one.
 DEFAULT_ENDPOINTS = "127.0.0.1:2379"
@@ -173,6 +182,49 @@ class Client:
         Leaders that follow each other quickly may be skipped, but never the newest.
         """
         return election.observe(self, name, threading.Event())
+
+    def register(self, service: str, address: str, *, settings: Mapping[str, Any] | None = None, duration: int = 10, campaign: bool = False) -> Target:
+        """Makes the server at `address` a target of a service of the proxy, until it leaves. Call this once the server listens.
+
+        `settings` are those of `/v1`, such as `weight`. `duration` is how long the target stays when this process is not heard any more, in
+        whole seconds. With `campaign`, it is a candidate in the election that its service follows.
+        Only this first registration can fail; afterwards a thread waits out outages and lost leases.
+        """
+        return Target(self, service, address, settings, duration, campaign)
+
+    @overload
+    def start(
+        self, workflow: Callable[[Context, T], Awaitable[R]], data: T, /, *, name: str | None = None, labels: Mapping[str, str] | None = None, priority: int = 0
+    ) -> Handle[R]: ...
+
+    @overload
+    def start(
+        self, workflow: Callable[[Context], Awaitable[R]], /, *, name: str | None = None, labels: Mapping[str, str] | None = None, priority: int = 0
+    ) -> Handle[R]: ...
+
+    @overload
+    def start(
+        self, workflow: str, data: Any = None, /, *, name: str | None = None, labels: Mapping[str, str] | None = None, priority: int = 0
+    ) -> Handle[Any]: ...
+
+    def start(
+        self, workflow: Any, data: Any = None, /, *, name: str | None = None, labels: Mapping[str, str] | None = None, priority: int = 0
+    ) -> Handle[Any]:
+        """Starts an execution of a function, or of the state machine with this name.
+
+        If an execution has this `name` and the same input, its handle is returned. With another input, that raises `Refused`.
+        """
+        return handle.start(self, workflow, data, name, labels, priority)
+
+    @overload
+    def execution(self, workflow: Callable[..., Awaitable[R]], name: str) -> Handle[R]: ...
+
+    @overload
+    def execution(self, workflow: str, name: str) -> Handle[Any]: ...
+
+    def execution(self, workflow: Any, name: str) -> Handle[Any]:
+        """The handle of an execution that was started before."""
+        return Handle(self, workflow, name)
 
     def request(
         self,

@@ -27,6 +27,8 @@ class Refused(Error):
 
     #: The HTTP status, such as 409 for a deadlock, 413 for a value that is too long, or 507 for a full disk.
     status = 400
+    #: For a request about workflows, the name that Step Functions has for the refusal, such as `ExecutionAlreadyExists`.
+    exception: str | None = None
 
 
 class Unauthenticated(Refused):
@@ -55,6 +57,15 @@ class Unknown(Unreachable):
     """The request was sent and no answer came: it was done, or will be when its node wakes, or never. Look before sending it again."""
 
 
+class Failure(Exception):
+    """Raised by a function to say that no attempt with this operation id has had an effect. `Retry` and `Catch` match `error`."""
+
+    def __init__(self, error: str, cause: str = "") -> None:
+        super().__init__(error, cause)
+        self.error = error
+        self.cause = cause
+
+
 def error_of(status: int, answer: Any) -> Error:
     """The exception for an answer that is no success."""
     why = refusal(answer, status)
@@ -72,6 +83,7 @@ def error_of(status: int, answer: Any) -> Error:
         return Unknown(why)
     refused = Refused(why)
     refused.status = status
+    refused.exception = answer.get("exception") if isinstance(answer, dict) else None
     return refused
 
 

@@ -3,7 +3,7 @@
 | Python | JSON |
 | --- | --- |
 | `Decimal`, `LongFloat` | a number with all its digits |
-| a dataclass | an object with its fields |
+| a dataclass, a model of Pydantic | an object with its fields |
 | `UUID` | a string |
 | `date`, `datetime`, `time` | a string in ISO 8601 |
 | a member of an `Enum` | its value |
@@ -83,6 +83,8 @@ def _plain(value: Any) -> Any:
         return str(value)
     if isinstance(value, (datetime.date, datetime.time)):
         return value.isoformat()
+    if hasattr(value, "model_dump") and not isinstance(value, type):
+        return value.model_dump(by_alias=True)
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
     return value

@@ -14,6 +14,7 @@ While a request with reports is overdue, `Standby` keeps the tasks alive at othe
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import dataclasses
 import inspect
@@ -25,12 +26,12 @@ import socket
 import threading
 import time
 import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, TypeVar, overload
 
 from . import payload
 from .client import EXCHANGE_PATH, Client
-from .errors import Error, Unreachable, error_of, refusal
+from .errors import Error, Failure, Unreachable, error_of, refusal
 from .node import ANSWER_WITHIN_S
 from .standby import Standby
 from .tracing import span_below
@@ -48,19 +49,12 @@ OVERDUE_AFTER_S = 0.5
 #: The limits of a node on one request, and on one report.
 TASKS_MAX, REPORTS_MAX = 64, 256
 OUTPUT_BYTES_MAX, ERROR_CHARS_MAX, CAUSE_CHARS_MAX, NAME_CHARS_MAX = 256 << 10, 256, 32_768, 80
+#: How often a worker looks whether the task of an async function was cancelled, in seconds.
+CANCEL_CHECK_S = 0.1
 #: A request takes no further report once it has so many bytes.
 REQUEST_BYTES_MAX = 512 << 10
 
 log = logging.getLogger("quorate.worker")
-
-
-class Failure(Exception):
-    """Raised by a function to say that no attempt with this operation id has had an effect. `Retry` and `Catch` match `error`."""
-
-    def __init__(self, error: str, cause: str = "") -> None:
-        super().__init__(error, cause)
-        self.error = error
-        self.cause = cause
 
 
 @dataclasses.dataclass(frozen=True)
@@ -73,6 +67,17 @@ class Task:
     cancelled: threading.Event = dataclasses.field(default_factory=threading.Event)
     #: The W3C `traceparent` of this attempt, if its execution is traced. With OpenTelemetry installed, the function runs in a span below it.
     trace_parent: str | None = None
+    #: In an undo or a query of a workflow that is code: the operation id of the step that it concerns.
+    step_id: str | None = None
+
+
+@dataclasses.dataclass(frozen=True)
+class Report:
+    """The last report on a task."""
+
+    members: dict[str, str]
+    #: Is called once, with the receipt.
+    on_receipt: Callable[[str], None] = lambda _: None
 
 
 Function = Callable[[Any, Task], Any]
@@ -85,13 +90,12 @@ class _Open:
 
     token: str
     task: Task
-    function: Function
-    input: str
+    work: Callable[[Task], Report]
     #: When to report on it; None while a report is under way, and after it was cancelled.
     due: float | None
     has_begun: bool = False
-    #: The members of its last report, once its function has returned.
-    result: dict[str, str] | None = None
+    #: Once its function has returned.
+    result: Report | None = None
 
 
 class Worker:
@@ -148,11 +152,10 @@ class Worker:
 
         Raises `Refused` if the user may not run an activity, after the tasks that had begun are finished.
         """
-        if not self._functions:
-            raise ValueError("give the worker an activity")
         threads = [threading.Thread(target=work, daemon=True) for work in [self._poll] + [self._report] * REQUESTS_MAX]
         has_ended = threading.Event()
         with _on_first_signal(self.stop):
+            self._prepare()
             threading.Thread(target=self._stand_by, args=[has_ended], daemon=True).start()
             for thread in threads:
                 thread.start()
@@ -167,6 +170,19 @@ class Worker:
         with self._changed:
             self._is_stopping = True
             self._changed.notify_all()
+
+    def _prepare(self) -> None:
+        if not self._functions:
+            raise ValueError("give the worker an activity")
+
+    def _queues(self, tasks_max: int) -> dict[str, list[str]]:
+        """The members of a request that say whose tasks it wants."""
+        # Without activities, reports need no right. So they arrive also after a refusal.
+        return {"activities": list(self._functions) if tasks_max else []}
+
+    def _work_for(self, claimed: dict[str, Any], queues: dict[str, list[str]]) -> Callable[[Task], Report]:
+        function = self._functions[queues["activities"][claimed["activity"]]]
+        return lambda task: report_of(lambda: function(payload.loads(claimed["input"]), task), task, payload.dumps)
 
     def _room(self) -> int:
         free = self._concurrency - len(self._open) + self._ending_count - self._asked_count
@@ -223,7 +239,7 @@ class Worker:
         due = sorted((it for it in self._open.values() if it.due is not None and it.due <= until), key=lambda it: it.due or 0)
         reports, size = [], 0
         for it in due[:REPORTS_MAX]:
-            report = json.dumps({"taskToken": it.token, **(it.result or {})}, ensure_ascii=False).encode(errors="replace")
+            report = json.dumps({"taskToken": it.token, **(it.result.members if it.result else {})}, ensure_ascii=False).encode(errors="replace")
             reports.append((it, it.result is not None, report))
             it.due = None
             size += len(report)
@@ -232,14 +248,13 @@ class Worker:
         return reports
 
     def _exchange(self, reports: list[tuple[_Open, bool, bytes]], tasks_max: int) -> None:
-        # Without activities, reports need no right. So they arrive also after a refusal.
-        activities = list(self._functions) if tasks_max else []
+        queues = self._queues(tasks_max)
         receipts, tasks = ["unknown"] * len(reports), []
         try:
-            answer = self._ask([report for *_, report in reports], activities, tasks_max)
+            answer = self._ask([report for *_, report in reports], queues, tasks_max)
             receipts, tasks = answer["receipts"], answer["tasks"]
             self._is_outage_told = False
-            self._tell_missing([activities[at] for at in answer.get("missing", [])])
+            self._tell_missing([queues["activities"][at] for at in answer.get("missing", [])])
         except Unreachable as error:
             if not self._is_outage_told:
                 log.warning("%s. Trying again", error)
@@ -248,7 +263,7 @@ class Worker:
         except Error as error:
             self._refusal = self._refusal or error
             self.stop()
-            if not activities:  # a function that runs is not disturbed
+            if not tasks_max:  # a function that runs is not disturbed
                 receipts = ["unknown" if it.has_begun and not is_result else "gone" for it, is_result, _ in reports]
         with self._changed:
             self._asked_count -= tasks_max
@@ -256,18 +271,18 @@ class Worker:
                 self._ending_count -= is_result
                 self._on_receipt(it, is_result, receipt)
             for task in tasks:
-                self._on_task(task, self._functions[activities[task["activity"]]])
+                self._on_task(task, self._work_for(task, queues))
             self._changed.notify_all()
 
-    def _ask(self, reports: list[bytes], activities: list[str], tasks_max: int) -> Any:
+    def _ask(self, reports: list[bytes], queues: dict[str, list[str]], tasks_max: int) -> Any:
         wait = 0 if reports else POLL_WAIT_S
-        wish = json.dumps({"activities": activities, "maxTasks": tasks_max, "waitMillis": round(wait * 1000), "workerName": self._name})
+        wish = json.dumps({**queues, "maxTasks": tasks_max, "waitMillis": round(wait * 1000), "workerName": self._name})
         body = b'{"reports":[%b],%b' % (b",".join(reports), wish[1:].encode())
         status, answer = self._client.request("POST", EXCHANGE_PATH, body, ANSWER_WITHIN_S + wait)
         if status >= 500 or (status == 200 and not (isinstance(answer, dict) and "tasks" in answer)):
             raise Unreachable(refusal(answer, status))
         if status == 404 and not reports and "Activity Does Not Exist" in refusal(answer, status):
-            self._tell_missing(activities)
+            self._tell_missing(queues["activities"])
             time.sleep(ABSENCE_PAUSE_S)
             return {"receipts": [], "tasks": []}
         if status != 200:
@@ -281,7 +296,7 @@ class Worker:
 
     def _on_receipt(self, it: _Open, is_result: bool, receipt: str) -> None:
         now = time.monotonic()
-        if receipt not in ("accepted", "gone"):
+        if receipt not in ("accepted", "decided", "gone"):
             it.due = now + OUTAGE_PAUSE_S
         elif receipt == "accepted" and not is_result:
             it.due = now if it.result else now + self._heartbeat
@@ -289,14 +304,19 @@ class Worker:
         elif it.has_begun and not it.result:
             it.task.cancelled.set()  # it keeps its room until its function returns
         else:
-            del self._open[it.token]
+            self._close(it, receipt)
 
-    def _on_task(self, task: dict[str, Any], function: Function) -> None:
+    def _close(self, it: _Open, receipt: str) -> None:
+        del self._open[it.token]
+        if it.result:
+            it.result.on_receipt(receipt)
+
+    def _on_task(self, task: dict[str, Any], work: Callable[[Task], Report]) -> None:
         # After an outage, a task may come to the worker that has it. Its next report confirms that claim, too.
         if task["taskToken"] in self._open:
             return
         attempt = Task(task["operationId"], trace_parent=task.get("traceParent"))
-        it = _Open(task["taskToken"], attempt, function, task["input"], time.monotonic())
+        it = _Open(task["taskToken"], attempt, work, time.monotonic())
         self._open[it.token] = it
         # A task that comes again may be what killed its first worker. Once it is confirmed, its timeouts count.
         if not task["redelivered"]:
@@ -309,11 +329,11 @@ class Worker:
             threading.Thread(target=self._perform, args=[it], daemon=True).start()
 
     def _perform(self, it: _Open) -> None:
-        result = _result_of(it)
+        result = it.work(it.task)
         with self._changed:
             it.result = result
             if it.task.cancelled.is_set():
-                del self._open[it.token]
+                self._close(it, "gone")
             elif it.due is not None:
                 it.due = time.monotonic()
             self._changed.notify_all()
@@ -327,29 +347,42 @@ def name_of(function: object) -> str:
     return name
 
 
-def _result_of(it: _Open) -> dict[str, str]:
-    """Calls a task's function, and returns the members of its report."""
+def report_of(call: Callable[[], Any], task: Task, write: Callable[[Any], str]) -> Report:
+    """Calls a task's function, whose result `write` makes JSON."""
     try:
-        with span_below(it.task.trace_parent):
-            value = it.function(payload.loads(it.input), it.task)
+        with span_below(task.trace_parent):
+            value = call()
     except Failure as failure:
         return _failure(failure.error, failure.cause)
     except BaseException:  # also `SystemExit`, which would end only this thread
-        if not it.task.cancelled.is_set():
-            log.exception("the task %s has failed", it.task.operation_id)
+        if not task.cancelled.is_set():
+            log.exception("the task %s has failed", task.operation_id)
         return _failure("Quorate.Unknown", traceback.format_exc()[-CAUSE_CHARS_MAX:])
     try:
-        output = payload.dumps(value)
+        output = write(value)
         size = len(output.encode())
     except (TypeError, ValueError, RecursionError) as error:
         return _failure("Quorate.Worker.InvalidOutput", error)
     if size > OUTPUT_BYTES_MAX:
         return _failure("Quorate.Worker.InvalidOutput", f"The result has more than {OUTPUT_BYTES_MAX} bytes.")
-    return {"output": output}
+    return Report({"output": output})
 
 
-def _failure(error: object, cause: object) -> dict[str, str]:
-    return {"error": str(error)[:ERROR_CHARS_MAX], "cause": str(cause)[:CAUSE_CHARS_MAX]}
+def _failure(error: object, cause: object) -> Report:
+    return Report({"error": str(error)[:ERROR_CHARS_MAX], "cause": str(cause)[:CAUSE_CHARS_MAX]})
+
+
+def call_in_loop(call: Callable[[], Awaitable[Any]], task: Task, loop: asyncio.AbstractEventLoop) -> Any:
+    """Waits for an async function that runs on the loop of another thread. The function is cancelled with its task."""
+
+    async def supervise() -> Any:
+        running = asyncio.ensure_future(call())
+        while not running.done() and not task.cancelled.is_set():
+            await asyncio.wait([running], timeout=CANCEL_CHECK_S)
+        running.cancel()
+        return await running
+
+    return asyncio.run_coroutine_threadsafe(supervise(), loop).result()
 
 
 @contextlib.contextmanager

@@ -1,0 +1,109 @@
+"""The worker of a build: it registers the workflows every few seconds, and takes the tasks of the builds that the answers name."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import json
+import threading
+import urllib.parse
+from collections.abc import Callable
+from typing import Any
+
+from ..client import Client
+from ..errors import Error, Unreachable, error_of, refusal
+from ..worker import OUTAGE_PAUSE_S, Report, Task, Worker, log
+from .functions import Function, whole_seconds
+from .payloads import Payloads
+from .run import Json
+from .runs import Runs
+
+#: How often a build is registered, in seconds.
+REGISTER_EVERY_S = 3.0
+
+
+class BuildWorker(Worker):
+    """It runs once."""
+
+    def __init__(
+        self,
+        client: Client,
+        functions: tuple[dict[str, Function], dict[str, Function]],
+        payloads: Payloads,
+        build: str,
+        loop: asyncio.AbstractEventLoop,
+        concurrency: int,
+    ) -> None:
+        """`functions` are the workflows and the steps, and `loop` is where async steps run."""
+        super().__init__(client, concurrency=concurrency)
+        self._runs = Runs(*functions, payloads, build, self._read_journal, loop)
+        #: The builds that it serves, of each workflow that is registered.
+        self._served: dict[str, list[str]] = {}
+        self._stopped = threading.Event()
+        self._trouble = ""
+
+    def stop(self) -> None:
+        self._stopped.set()
+        super().stop()
+
+    def _prepare(self) -> None:
+        if not self._runs.workflows:
+            raise ValueError("give the app a workflow")
+        while not self._register() and not self._stopped.wait(OUTAGE_PAUSE_S):
+            pass
+        log.info("the build %s runs %s", self._runs.build, ", ".join(self._served))
+        threading.Thread(target=self._keep_registered, daemon=True).start()
+
+    def _keep_registered(self) -> None:
+        pause = REGISTER_EVERY_S
+        while not self._stopped.wait(pause):
+            try:
+                pause = REGISTER_EVERY_S if self._register() else OUTAGE_PAUSE_S
+            except Error as error:  # executions that have begun still need this worker
+                self._tell(f"cannot register the build: {error}")
+
+    def _register(self) -> bool:
+        """Returns False if the cluster is away. Raises its refusals."""
+        build = self._runs.build
+        for name, workflow in self._runs.workflows.items():
+            body: Json = {"build": build} if workflow.timeout is None else {"build": build, "timeoutSeconds": whole_seconds(workflow.timeout)}
+            try:
+                status, answer = self._client.request("POST", f"/v1/workflows/{urllib.parse.quote(name)}/builds", json.dumps(body))
+                if status >= 500 or (status == 409 and answer.get("exception") == "StateMachineDeleting"):
+                    raise Unreachable(refusal(answer, status))
+                if status != 200:
+                    raise error_of(status, answer)
+            except Unreachable as error:
+                self._tell(f"{error}. Trying again")
+                return False
+            self._served = {**self._served, name: [build, *answer["adopts"]]}
+            self._runs.newest_builds[name] = answer["current"]
+        self._trouble = ""
+        return True
+
+    def _tell(self, trouble: str) -> None:
+        if not self._trouble:
+            log.warning("%s", trouble)
+        self._trouble = trouble
+
+    def _queues(self, tasks_max: int) -> dict[str, list[str]]:
+        # A decision counts only if its request lists its build.
+        return {"builds": [f"{name}/{build}" for name, builds in self._served.items() for build in builds]}
+
+    def _work_for(self, claimed: dict[str, Any], queues: dict[str, list[str]]) -> Callable[[Task], Report]:
+        return functools.partial(self._runs.perform, claimed)
+
+    def _read_journal(self, execution: str, first: int, task: Task) -> Json | None:
+        while not task.cancelled.is_set():
+            try:
+                status, answer = self._client.request("GET", f"/v1/executions/{urllib.parse.quote(execution, safe='')}/journal?from={first}")
+            except Unreachable:
+                status, answer = 503, {}
+            if status == 200:
+                return dict(answer)
+            if status == 404:
+                break
+            if status < 500 and status != 429 and answer.get("exception") != "ThrottlingException":
+                raise error_of(status, answer)
+            task.cancelled.wait(OUTAGE_PAUSE_S)
+        return None
