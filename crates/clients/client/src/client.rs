@@ -15,6 +15,7 @@ use crate::error::Error;
 use crate::failover::{Miss, Nodes, PAUSE_MAX, Policy, Rounds};
 use crate::http::{Answer, Call, Connections, Effect, error_in};
 use crate::security::Security;
+use crate::workflow::exception_in;
 
 /// How long a node may take to answer, beyond the time that it was asked to wait.
 pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(5);
@@ -108,6 +109,12 @@ impl Client {
         Ok(self.ask_in_turn(call, patience, Policy { rounds: Rounds::One, unknowns_max }).await?.response)
     }
 
+    /// The same for a call that may arrive any number of times. Waits out a short outage.
+    pub(crate) async fn insist(&self, call: &Call, patience: Duration) -> Result<Response<Bytes>, Error> {
+        let policy = Policy::harmless(Rounds::For { duration: OUTAGE_MAX, pause_max: PAUSE_MAX });
+        Ok(self.ask_in_turn(call, patience, policy).await?.response)
+    }
+
     /// The body of the first node that serves a stream. Waits out a short outage.
     pub(crate) async fn stream(&self, call: &Call) -> Result<Body, Error> {
         let policy = Policy::harmless(Rounds::For { duration: OUTAGE_MAX, pause_max: PAUSE_MAX });
@@ -126,7 +133,8 @@ impl Client {
                 }
             };
             // Only these answers come from the log, which remembers what another node did with the same id.
-            let is_decided = matches!(answer.response.status(), StatusCode::OK | StatusCode::PRECONDITION_FAILED);
+            let is_decided = matches!(answer.response.status(), StatusCode::OK | StatusCode::PRECONDITION_FAILED)
+                || exception_in(&answer.response).is_some();
             let miss = match miss_of(call, &answer.response) {
                 Some(miss) => miss,
                 None if call.effect == Effect::Once && failover.may_be_done() && !is_decided => Miss::Declined,

@@ -6,6 +6,7 @@ use quorate_protocols::alf::Loss;
 use crate::api::ClaimRow;
 use crate::http::error_in;
 use crate::security::asks_for_login;
+use crate::workflow::Status;
 
 /// etcd's Election service has no status for a missing permission, only this text.
 const PERMISSION_DENIED: &str = "etcdserver: permission denied";
@@ -50,6 +51,20 @@ pub enum Error {
     /// A node received a write and did not confirm it. The write was done, will be done, or will never be done.
     #[error("it is not known whether the write was done: {0}")]
     Unknown(String),
+    /// The execution that was awaited has ended without a result. A redrive may continue it.
+    #[error("the execution has ended as {status:?}: {}", format!("{error} {cause}").trim())]
+    #[non_exhaustive]
+    ExecutionFailed {
+        /// How it has ended.
+        status: Status,
+        /// The name of its error; empty if it has none.
+        error: String,
+        /// The explanation of that error, or the cause that its stop gave.
+        cause: String,
+    },
+    /// What goes to an execution has no JSON, or what comes from it does not fit its Rust type. Correct the type.
+    #[error("{0}")]
+    InvalidPayload(String),
 }
 
 impl Error {

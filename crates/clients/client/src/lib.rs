@@ -1,4 +1,4 @@
-//! Quorate's client library: keys, transactions, watches, leases, locks, elections, and workers for workflows.
+//! Quorate's client library: keys, transactions, watches, leases, locks, elections, and workflows with their workers.
 //!
 //! | to                                              | start at                                                          |
 //! |-------------------------------------------------|-------------------------------------------------------------------|
@@ -10,6 +10,7 @@
 //! | keep keys for as long as a process runs         | [`Client::lease`]                                                 |
 //! | let only one process work, and fence its writes | [`Client::lock`]                                                  |
 //! | follow an election                              | [`Client::observe`]                                               |
+//! | start, signal and await workflows               | [`Client::workflow`]                                              |
 //! | do the tasks of workflows                       | [`Client::worker`]                                                |
 //!
 //! Each request goes to the next node when one fails. A write is done at most once, and an [`Error`] says whether it may have been done.
@@ -39,6 +40,7 @@ mod security;
 mod transaction;
 mod watch;
 pub mod worker;
+pub mod workflow;
 
 pub use api::WhenCutOff;
 pub use client::Client;
