@@ -36,6 +36,9 @@ PRODUCTS = {
 #: These tests take their commands from pages and from recorded programs, so their own words tell nothing.
 OF_ALL_PRODUCTS = ("tests/upgrade", "tests/dev")
 OF_ALL_FILES = ("tests/manual",)
+#: A test that has the rig build the TypeScript client reads its sources.
+TYPESCRIPT = "clients/typescript"
+BUILDS_TYPESCRIPT = "typescript_client"
 CARGO_SETTINGS = ("Cargo.toml", "Cargo.lock", ".cargo", "rustfmt.toml", "clippy.toml", "rust-toolchain.toml")
 RIG = ("tests/rig", "tests/run", "tests/pytest.ini", "tests/requirements.txt", "tests/conftest.py", "clients/python")
 
@@ -192,6 +195,8 @@ def test_files(tree: Tree) -> Parts:
         for path, words in PRODUCTS.items():
             if is_under(test, OF_ALL_PRODUCTS) or any(words.search(module) or words.search(tree.text(module)) for module in modules):
                 files |= products[path]
+        if any(BUILDS_TYPESCRIPT in tree.text(module) for module in modules):
+            files |= tree.under(TYPESCRIPT)
         return files
 
     return {test: of(test) for test in sorted(tree.under("tests", "conformance")) if is_test(test)}

@@ -95,6 +95,7 @@ SUITES = (
     Suite("auth", ("tests/auth",), ("crates/store/frontend", "crates/api/gateway")),
     Suite("workflows", ("tests/workflows", "conformance/stepfunctions", "conformance/jsonata"), ("crates/workflows",)),
     Suite("python_client", ("tests/python_client",), ("clients/python",)),
+    Suite("clients", ("tests/clients",), ("clients", "crates/clients/client")),
     Suite("proxy", ("tests/proxy", "conformance/autobahn"), ("crates/proxy",)),
 )
 
@@ -126,6 +127,7 @@ LONG_STEPS = (
     computing("store_histories", "cargo test --release -p quorate-kv --features proofs --lib random"),
     long_tests("migrate_large", 1800, "-rP tests/backup/test_migration.py"),
     long_tests("workflow_kills", 3600, "-rP tests/workflows/test_kills.py"),
+    long_tests("shop", 3600, "-rP tests/workflows/test_shop.py"),
     computing("cluster_seeds", "run simulate cluster --seeds 20000", needs=BUILD),
     computing("herd_seeds", "run simulate herd --seeds 30000", needs=BUILD),
     long_tests("money", 3600, "-rP tests/workflows/test_money.py tests/workflows/test_failovers.py"),

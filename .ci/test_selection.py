@@ -36,7 +36,7 @@ FILES = {
     "tests/proxy/harness.py": 'PAGE = ROOT / "docs/rules.md"',
     RULES: "from . import harness",
     HABITS: 'node.quorate("service", "create")',
-    SAGAS: "from store.test_keys import fill",
+    SAGAS: "from store.test_keys import fill\nPACKAGE = typescript_client()",
 }
 ALWAYS = {"install", "build", "size", "programs", "tidy"}
 
@@ -99,6 +99,9 @@ class Selection(unittest.TestCase):
         self.assertEqual(set(after(["docs/rules.md"]).chosen["pytest"]), {RULES, PAGES})
         self.assertEqual(after(["docs/clients.md"]).chosen["tests"], ["quorate"])
         self.assertIn(HABITS, after(["tests/store/copies.c"]).chosen["pytest"])
+
+    def test_the_typescript_client_runs_the_tests_that_build_it(self) -> None:
+        self.assertEqual(set(after(["clients/typescript/src/index.ts"]).chosen["pytest"]), {SAGAS, PAGES})
 
     def test_a_new_folder_of_tests_runs_without_being_listed(self) -> None:
         self.assertIn("tests/new/test_it.py", after(["tests/new/test_it.py"]).chosen["pytest"])

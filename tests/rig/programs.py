@@ -68,6 +68,22 @@ def beside(binary: str, name: str) -> Path:
     return program
 
 
+def typescript_client() -> Path:
+    """The folder of our npm package, which is built if its source is newer than the last build."""
+    package = ROOT / "clients/typescript"
+    lock_file, built = package / "package-lock.json", package / "dist/index.js"
+    with locked("typescript"):
+        if is_older(built, lock_file, package / "tsconfig.json", *package.glob("src/**/*.ts")):
+            if is_older(package / "node_modules/.package-lock.json", lock_file):
+                run("npm", "ci", "--ignore-scripts", cwd=package, timeout=FETCH_WITHIN_S)
+            run("npm", "run", "build", cwd=package)
+    return package
+
+
+def is_older(made: Path, *sources: Path) -> bool:
+    return not made.exists() or any(made.stat().st_mtime < source.stat().st_mtime for source in sources)
+
+
 def release(commit: str) -> str:
     """The path of our program as an earlier commit builds it."""
     if commit in prebuilt:
