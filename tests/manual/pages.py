@@ -9,7 +9,7 @@ readers have.
 | `sh interrupt` | each command has to go on until it is interrupted, as with Ctrl-C |
 | `sh dev` | the command is `quorate dev`, and the page's cluster is started with its flags |
 | `sh no-test` | nothing: the commands need another machine, a package, or a long time |
-| `LANGUAGE file=NAME` | the text is written to that file before the first command |
+| `LANGUAGE file=NAME` | the text is written to that file before the first command. A file `.mjs` can import the TypeScript client |
 
 | a comment after a command | what is compared |
 | --- | --- |
@@ -28,7 +28,7 @@ from pathlib import Path
 
 from rig import ROOT
 
-PAGES = [ROOT / "README.md", ROOT / "clients/python/README.md", *sorted((ROOT / "docs").rglob("*.md"))]
+PAGES = [ROOT / "README.md", *sorted(ROOT.glob("clients/*/README.md")), *sorted((ROOT / "docs").rglob("*.md"))]
 #: Pages whose links are checked, but whose commands are not run.
 OTHER_PAGES = sorted({*ROOT.glob("*.md"), *(page for top in ("bench", "conformance", "tests") for page in (ROOT / top).rglob("*.md"))} - {*PAGES})
 #: Programs that a machine may lack.

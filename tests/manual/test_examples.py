@@ -14,7 +14,7 @@ import subprocess
 import pytest
 from rig import ROOT, Dev, Process
 from rig.moto import Moto
-from rig.programs import locked
+from rig.programs import locked, typescript_client
 
 from .pages import PAGES, commands, fences, name_of
 
@@ -60,6 +60,9 @@ def run_in_one_shell(binary, folder, page, runs, dev_flags):
         if file := re.search(r" file=(\S+)", fence):
             (home / file[1]).parent.mkdir(parents=True, exist_ok=True)
             (home / file[1]).write_text(adapted(text, port, home) + "\n")
+    if has_javascript(page):
+        (home / "node_modules").mkdir()
+        (home / "node_modules/quorate").symlink_to(typescript_client())
     for command in runs:
         command.text = adapted(command.text, port, home)
         command.output = [adapted(line, port, home) for line in command.output]
@@ -88,9 +91,16 @@ def has_examples(page):
     return any(fence.split()[0] == "sh" and fence != "sh no-test" for _, fence, _ in fences(page))
 
 
+def has_javascript(page):
+    return any(fence.endswith(".mjs") for _, fence, _ in fences(page))
+
+
 def case(page):
     has_fleet = any(fence == "sh" and "dev --jlb" in text for _, fence, text in fences(page))
-    return pytest.param(page, id=name_of(page), marks=[pytest.mark.root, pytest.mark.needs("ip")] if has_fleet else [])
+    marks = [pytest.mark.root, pytest.mark.needs("ip")] if has_fleet else []
+    if has_javascript(page):
+        marks.append(pytest.mark.needs("node", "npm"))
+    return pytest.param(page, id=name_of(page), marks=marks)
 
 
 @pytest.mark.parametrize("page", [case(page) for page in PAGES if has_examples(page)])
