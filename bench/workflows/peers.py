@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Completed workflows a second on one Quorate node, Restate, DBOS and moto, by turns, each time on fresh data.
+"""Completed workflows a second on one Quorate node, Restate, Temporal, DBOS and moto, by turns, each time on fresh data.
 
-Needs wrk, cargo, Node.js 20 or later with npm, PostgreSQL, and a Python with boto3 and psycopg2. Installs the peers into
-target/bench-workflows. Everything listens on loopback, on ports 2760 to 2769, with telemetry and update checks off.
+Needs wrk, cargo, Node.js 20 or later with npm, PostgreSQL, micromamba, and a Python with boto3 and psycopg2. Installs the peers
+below target/. Everything listens on loopback, with telemetry and update checks off: on ports 2760 to 2769, and Temporal also on free ones.
 
 There are two loads: ten Pass states, and ten steps that each run user code (add one) and are made durable
 before the next begins. The systems do not do the same work:
@@ -12,18 +12,22 @@ before the next begins. The systems do not do the same work:
   ten minutes. In the second load, a worker does each of a standard machine's ten activity tasks. Its process also
   starts the executions, and asks for each end. There are three such workers: one on the Rust client's library, one in
   Node.js on the same protocol, which compares best with Restate's service, and one in Node.js on that of Step Functions.
-- Restate and DBOS journal every step, and a step is always user code. So they run only the second
-  load. Restate calls a service in Node.js. It has one partition for each core instead of its default of 24,
+- Quorate's workflows as code do the second load as one function, which the worker replays only after a loss. The one in
+  TypeScript compares with Restate's service. The one in Python runs in one process for each core, as Temporal's and DBOS do.
+- Restate, Temporal and DBOS journal every step, and a step is always user code. So they run only the
+  second load. Restate calls a service in Node.js. It has one partition for each core instead of its default of 24,
   because that is faster on a small machine.
+- Temporal is its development server on a file of SQLite, which is not made for load: it does not show what a production
+  cluster does. Each step is an activity, and the workers use its Python SDK without the sandbox.
 - DBOS is a library: one Python process for each core calls the workflow from threads, without HTTP, on a PostgreSQL
   server that syncs its commits. Its SDKs for other languages are not measured.
 - moto is a mock that stores nothing on disk. It has no GetActivityTask, so it misses the second load, and no
   StartSyncExecution, so its clients poll for the end.
 
 Loads are closed, and count the workflows that succeed after a warm-up. wrk drives the Pass states in Quorate, and
-Restate. Python threads drive DBOS and moto, with fewer clients, since more would only queue for the interpreter. So
+Restate. Python threads drive the Python libraries and moto, with fewer clients, since more would only queue. So
 p50 is the latency at full load with the number of clients shown. CPU is that of servers, database, workers and service.
-The load generator shares the cores, but is counted only where it is also the application: DBOS and Quorate's workers.
+The load generator shares the cores, but is counted only where it is also the application: all but wrk and moto's.
 """
 
 from __future__ import annotations
@@ -44,30 +48,34 @@ from typing import Any, NamedTuple
 
 sys.path[:0] = [str(pathlib.Path(__file__).resolve().parents[2] / folder) for folder in ("bench", "tests")]
 from common import ROOT, TICKS, say, short, spread, table
-from rig import HOST, Cluster, until, workspace
+from rig import HOST, Cluster, is_listening, until, workspace
+from rig.programs import from_conda, typescript_client
 from workflows.databases import Database
 from workflows.states import ARN, ROLE, StepFunctions, sequence, task
 
 RESTATE, RESTATE_SDK, DBOS, MOTO = "1.7.12", "1.17.2", "3.4.0", "5.2.5"
+TEMPORAL_CLI, TEMPORAL_SDK = "1.7.0", "1.35.0"
 NPM_PACKAGES = [f"@restatedev/restate-server@{RESTATE}", f"@restatedev/restate-sdk@{RESTATE_SDK}"]
-PIP_PACKAGES = [f"dbos=={DBOS}", f"moto[stepfunctions]=={MOTO}", "flask==3.1.3", "flask-cors==6.0.5"]
+PIP_PACKAGES = [f"dbos=={DBOS}", f"temporalio=={TEMPORAL_SDK}", f"moto[stepfunctions]=={MOTO}", "flask==3.1.3", "flask-cors==6.0.5"]
 PROGRAMS = pathlib.Path(__file__).resolve().parent / "peers"
 INSTALLED = ROOT / "target/bench-workflows"
 PYTHON, MODULES = INSTALLED / "python/bin/python", INSTALLED / "restate/node_modules"
 TEN_STEPS = INSTALLED / "rust/release/examples/ten_steps"
-QUORATE_PORT, INGRESS_PORT, ADMIN_PORT, FABRIC_PORT, SERVICE_PORT, POSTGRES_PORT, MOTO_PORT = 2760, *range(2762, 2768)
+QUORATE_PORT, INGRESS_PORT, ADMIN_PORT, FABRIC_PORT, SERVICE_PORT, POSTGRES_PORT, MOTO_PORT, TEMPORAL_PORT = 2760, *range(2762, 2769)
 # All that the programs see of the environment, so no key or endpoint of the user's reaches them.
 ENVIRONMENT = {
     "PATH": os.environ["PATH"],
     "NODE_PATH": str(MODULES),
+    "PYTHONPATH": str(ROOT / "clients/python"),
     "DO_NOT_TRACK": "1",
     "RESTATE_DISABLE_TELEMETRY": "true",
+    "TEMPORAL_VERSION_CHECK_DISABLED": "1",
     "AWS_ACCESS_KEY_ID": "any",
     "AWS_SECRET_ACCESS_KEY": "any",
     "AWS_EC2_METADATA_DISABLED": "true",
 }
 CORES = len(os.sched_getaffinity(0))
-CLIENTS, DBOS_THREADS, MOTO_CLIENTS = 64, 8, 4
+CLIENTS, PYTHON_THREADS, TEMPORAL_THREADS, MOTO_CLIENTS = 64, 8, 4, 4
 RUN_OUT_S = 1  # that a load goes on after the measured time, so that its processes are there when their CPU time is read
 NO_EFFECT, USER_CODE = "ten `Pass` states", "ten durable steps of user code"
 PASSES = sequence(*[{"Type": "Pass"}] * 10)
@@ -185,6 +193,18 @@ def quorate_activities(rig: Rig) -> Figures:
     return quorate_worker(rig, "node", PROGRAMS / "quorate_activities.js", QUORATE_PORT, f"{ARN}:stateMachine:ten", f"{ARN}:activity:step")
 
 
+def quorate_typescript(rig: Rig) -> Figures:
+    node = quorate(rig).cluster[0]
+    load = rig.start("node", PROGRAMS / "quorate_code.mjs", f"{HOST}:{QUORATE_PORT}", is_load=True)
+    return rig.program([load], CLIENTS, [node.pid, load.pid])
+
+
+def quorate_python(rig: Rig) -> Figures:
+    node = quorate(rig).cluster[0]
+    loads = [rig.start(sys.executable, PROGRAMS / "quorate_code.py", f"{HOST}:{QUORATE_PORT}", is_load=True) for _ in range(CORES)]
+    return rig.program(loads, PYTHON_THREADS, [node.pid, *(load.pid for load in loads)])
+
+
 def restate(rig: Rig) -> Figures:
     config = rig.home / "restate.toml"
     config.write_text(f"""listen-mode = "tcp"
@@ -205,11 +225,24 @@ admin.disable-web-ui = true
     return rig.wrk(INGRESS_PORT, "/Bench/ten", 0, "^10$", pids)
 
 
+def temporal(rig: Rig) -> Figures:
+    flags = ["--ip", HOST, "--port", TEMPORAL_PORT, "--headless", "--db-filename", rig.home / "temporal.db", "--log-level", "error"]
+    flags += ["--disable-config-file", "--env-file", rig.home / "none.yaml", "--dynamic-config-value", "frontend.enableServerVersionCheck=false"]
+    server = rig.start(temporal_program(), "server", "start-dev", *flags)
+    until("Temporal listens", lambda: is_listening(TEMPORAL_PORT) or server.poll() is not None)
+    loads = [rig.start(PYTHON, PROGRAMS / "temporal_load.py", f"{HOST}:{TEMPORAL_PORT}", f"queue-{at}", is_load=True) for at in range(CORES)]
+    return rig.program(loads, TEMPORAL_THREADS, [server.pid, *(load.pid for load in loads)])
+
+
+def temporal_program() -> str:
+    return from_conda("temporal", f"temporalio-cli={TEMPORAL_CLI}")
+
+
 def dbos(rig: Rig) -> Figures:
     database = Database(rig.home / "postgres", port=POSTGRES_PORT)
     url = f"postgresql://postgres@{HOST}:{POSTGRES_PORT}/postgres"
     loads = [rig.start(PYTHON, PROGRAMS / "dbos_load.py", url, at, is_load=True) for at in range(CORES)]
-    return rig.program(loads, DBOS_THREADS, [database.pid, *(load.pid for load in loads)])
+    return rig.program(loads, PYTHON_THREADS, [database.pid, *(load.pid for load in loads)])
 
 
 def moto(rig: Rig) -> Figures:
@@ -223,9 +256,12 @@ def moto(rig: Rig) -> Figures:
 RUNS: list[tuple[str, str, Callable[[Rig], Figures]]] = [
     ("Quorate", NO_EFFECT, quorate_passes),
     (f"Restate {RESTATE}", USER_CODE, restate),
+    ("Quorate, code in TypeScript", USER_CODE, quorate_typescript),
     ("Quorate, Rust library", USER_CODE, quorate_library),
     ("Quorate, own protocol from Node.js", USER_CODE, quorate_exchanges),
     ("Quorate, Step Functions' protocol from Node.js", USER_CODE, quorate_activities),
+    ("Quorate, code in Python", USER_CODE, quorate_python),
+    (f"Temporal's development server, of its CLI {TEMPORAL_CLI}", USER_CODE, temporal),
     (f"DBOS {DBOS}", USER_CODE, dbos),
     (f"moto {MOTO} (not durable)", NO_EFFECT, moto),
 ]
@@ -237,7 +273,11 @@ def install(measures: list[Callable[[Rig], Figures]]) -> None:
         # Restate's only install script reports the installation to its makers.
         flags = ["--ignore-scripts", "--no-audit", "--no-fund", "--no-update-notifier"]
         install_once("npm", NPM_PACKAGES, ["npm", "install", "--prefix", MODULES.parent, *flags, *NPM_PACKAGES])
-    if dbos in measures or moto in measures:
+    if quorate_typescript in measures:
+        typescript_client()
+    if temporal in measures:
+        temporal_program()
+    if {temporal, dbos, moto} & {*measures}:
         pip = [PYTHON, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", *PIP_PACKAGES]
         install_once("pip", PIP_PACKAGES, [sys.executable, "-m", "venv", PYTHON.parents[1]], pip)
     if quorate_library in measures:
