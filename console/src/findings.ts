@@ -138,7 +138,10 @@ function ofUnservedQueues({ unserved_queues: queues = [] }: Cluster): Finding[] 
   if (queues.length === 0) return [];
   const what = `No worker asks for tasks of ${listed(queues.map(({ activity }) => grantName(activity)))}`;
   const why = `A task has waited for ${duration(Math.max(...queues.map(({ age_ms }) => Number(age_ms))))}.`;
-  return [{ severity: "warning", what, why, href: link("workflows", { view: "queues" }) }];
+  // The queue of a workflow that is code is no activity.
+  const code = queues.find(({ activity }) => activity.includes(":stateMachine:"));
+  const href = link("workflows", code ? { machine: grantName(code.activity) } : { view: "queues" });
+  return [{ severity: "warning", what, why, href }];
 }
 
 function ofWorkflows({

@@ -95,6 +95,7 @@ export type AssignedTask = {
   operationId: string;
   traceParent?: string;
   redelivered: boolean;
+  code?: TaskOfBuild;
 };
 
 export type AuditEvent = "refusal" | "login" | "change" | "admin";
@@ -218,6 +219,21 @@ export type BrokenRow = {
   at_ms: number;
 };
 
+export type Build = {
+  build: string;
+  creationDate: WorkflowDate;
+  lastWorkerDate: WorkflowDate;
+  hasWorkers: boolean;
+  current: boolean;
+  running: number;
+  canGo: boolean;
+};
+
+export type BuildList = {
+  builds: Array<Build>;
+  truncated: boolean;
+};
+
 export type CaStatus = {
   authorities: Array<string>;
   stage: "settled" | "due" | "trusting" | "issuing";
@@ -331,6 +347,14 @@ export type ClusterStatus = {
   voters?: VotersRow;
   unfit: Array<UnfitRow>;
   detours: Array<Array<number>>;
+};
+
+export type CommandOutcome = {
+  command: number;
+  output?: string;
+  error?: string;
+  cause?: string;
+  signal?: string;
 };
 
 export type Comparison = {
@@ -524,6 +548,7 @@ export type Excerpt = {
 export type Exchange = {
   reports?: Array<TaskReport>;
   activities?: Array<string>;
+  builds?: Array<string>;
   maxTasks?: number;
   waitMillis?: number;
   workerName?: string;
@@ -561,6 +586,8 @@ export type Execution = {
   waitsForLimit?: boolean;
   waits?: Array<WaitingTask>;
   unreadSignals?: Array<string>;
+  build?: string;
+  state?: string;
   traceId?: string;
   traceHeader?: string;
   inputDetails?: Record<string, unknown>;
@@ -842,6 +869,28 @@ export type JlbService = {
 export type JlbTraffic = {
   packets: Int;
   bytes: number;
+};
+
+export type Journal = {
+  run: string;
+  length: number;
+  input?: string;
+  decisions: Array<JournalEntry>;
+};
+
+export type JournalCommand = {
+  name: string;
+  input: string;
+};
+
+export type JournalEntry = {
+  id: string;
+  after: string;
+  time: number;
+  outcomes: Array<CommandOutcome>;
+  cancels: Array<number>;
+  commands: Array<JournalCommand>;
+  more?: boolean;
 };
 
 export type KeyChange = {
@@ -1143,6 +1192,11 @@ export type NewAccessKey = {
 export type NewAlias = {
   routingConfiguration?: Array<AliasRoute>;
   description?: string;
+};
+
+export type NewBuild = {
+  build: string;
+  timeoutSeconds?: number;
 };
 
 export type NewDefinition = {
@@ -1451,16 +1505,23 @@ export type Redirect = string | {
 export type Redrive = {
   clientToken?: string;
   version?: string | number;
+  build?: string;
 };
 
 export type RedriveBatch = {
   executions: Array<string>;
   clientToken?: string;
   version?: string | number;
+  build?: string;
 };
 
 export type Redriven = {
   redriveDate: WorkflowDate;
+};
+
+export type RegisteredBuild = {
+  current: string;
+  adopts: Array<string>;
 };
 
 export type RegisteredRow = {
@@ -2022,11 +2083,21 @@ export type TaskHeartbeat = {
   taskToken: string;
 };
 
+export type TaskOfBuild = {
+  kind: "decision" | "step" | "undo" | "query";
+  execution: string;
+  run: string;
+  time: number;
+  step?: string;
+  command?: number;
+};
+
 export type TaskReport = {
   taskToken: string;
   output?: unknown;
   error?: string;
   cause?: string;
+  decision?: WorkflowDocument;
 };
 
 export type TaskSuccess = {

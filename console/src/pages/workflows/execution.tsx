@@ -25,7 +25,7 @@ import { refine } from "../../route";
 import type { Query } from "./executions";
 import { Picture } from "./graph";
 import { History } from "./history";
-import { Actions, Deletion, here, Labels, Status, statusOf, Texts, time, took } from "./parts";
+import { Actions, Deletion, here, isParkedByCode, Labels, Status, statusOf, Text, Texts, time, took } from "./parts";
 import { neglect } from "./queues";
 import { Start } from "./start";
 import { Call } from "./tasks";
@@ -108,7 +108,12 @@ function Found({
           their results from the mock file, and call nothing.
         </Notice>
       )}
-      {compensation?.reason && (
+      {isParkedByCode(execution) && (
+        <Notice tone="error">
+          <b>The code cannot go on.</b> Nothing is undone. <span class="reason">{compensation?.reason}</span>
+        </Notice>
+      )}
+      {compensation?.reason && !isParkedByCode(execution) && (
         <Notice tone="error">
           <b>The compensation is parked.</b> {compensation.reason} Remove the cause and redrive it, or undo the step
           yourself and skip it.
@@ -149,12 +154,13 @@ function Found({
               of={{
                 Started: time(execution.startDate),
                 Took: took(execution),
+                Build: execution.build,
                 Version: qualifier(execution.stateMachineVersionArn),
                 Alias: qualifier(execution.stateMachineAliasArn),
                 Priority: execution.priority,
                 Redrives: redriveCount || undefined,
                 Undone:
-                  compensation && compensation.status !== "NONE"
+                  compensation && compensation.status !== "NONE" && !isParkedByCode(execution)
                     ? `${compensation.done} of ${compensation.total}`
                     : undefined,
               }}
@@ -168,7 +174,9 @@ function Found({
                 }}
               />
             </div>
-            <Texts {...execution} />
+            <Texts {...execution}>
+              <Text title="State" text={execution.state} />
+            </Texts>
           </Card>
         </div>
       </div>

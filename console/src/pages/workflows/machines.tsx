@@ -6,6 +6,7 @@ import { count } from "../../format";
 import { Badge, Card, Empty, Loaded, Table } from "../../parts/basics";
 import { Pager, usePages } from "../../parts/pager";
 import { usePoll } from "../../poll";
+import { Builds, isCode } from "./builds";
 import { Charts } from "./charts";
 import { Executions, type Query, STATUSES, useCounts } from "./executions";
 import { Picture } from "./graph";
@@ -82,9 +83,11 @@ export function OneMachine({ user, name, query }: { user: User; name: string; qu
           <div class="subject">
             <h2>{name}</h2>
             <Start user={user} machine={name} type={type} />
-            <button type="button" onClick={() => location.assign(here({ view: "editor", machine: name }))}>
-              Edit
-            </button>
+            {!isCode(definition) && (
+              <button type="button" onClick={() => location.assign(here({ view: "editor", machine: name }))}>
+                Edit
+              </button>
+            )}
             <Deletion what="state machine" parts={parts} lacks={lacks} leadsTo={here({ view: "machines" })}>
               Its running executions are stopped. Then all its executions, versions, aliases, schedules and triggers are
               gone.
@@ -101,13 +104,17 @@ export function OneMachine({ user, name, query }: { user: User; name: string; qu
               )}
             </div>
             <div class="stack">
-              <Card title="Graph">
-                <Picture graph={graph} />
-                <details class="history">
-                  <summary>Definition</summary>
-                  <Text title="JSON" text={definition} />
-                </details>
-              </Card>
+              {isCode(definition) ? (
+                <Builds machine={name} />
+              ) : (
+                <Card title="Graph">
+                  <Picture graph={graph} />
+                  <details class="history">
+                    <summary>Definition</summary>
+                    <Text title="JSON" text={definition} />
+                  </details>
+                </Card>
+              )}
               <Schedules {...own} />
               <Triggers {...own} />
               <Versions {...own} revisionId={revisionId} />

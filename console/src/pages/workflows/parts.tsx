@@ -42,6 +42,10 @@ export function statusOf({ status, compensation }: Summary): string {
   return undoing ?? status.toLowerCase();
 }
 
+/** A parked compensation knows how its execution will end. A list does not say that, so this holds only for a description. */
+export const isParkedByCode = (one: Summary) =>
+  "build" in one && one.compensation?.status === "PARKED" && !one.compensation.endsAs;
+
 export function Status({ of }: { of: string }) {
   return <Badge tone={tone(of)}>{of.replace("_", " ")}</Badge>;
 }
@@ -137,7 +141,8 @@ export function Actions(props: { user: User; all: Summary[]; redrivable: Summary
     return `${done} ${named(some)}.`;
   };
   const having = (status: string) => all.filter((one) => statusOf(one) === status);
-  const running = having("running");
+  const running = [...having("running"), ...all.filter(isParkedByCode)];
+  const isCode = redrivable.every((one) => "build" in one || one.labels?.["quorate/build"]);
   // Skipping needs a look at the one operation, and parking is rare.
   const [only] = all.length === 1 ? all : [];
   const park = async (fields: FormData) => {
@@ -156,11 +161,17 @@ export function Actions(props: { user: User; all: Summary[]; redrivable: Summary
           <p>
             An execution goes on at the step that failed, and a parked compensation tries again. Remove the cause first.
           </p>
-          <Field label="Under the version" name="version" placeholder="the same as before" />
-          <small>
-            A number, an alias, or <code>$LATEST</code> for the current definition. The states that have run must fit
-            it.
-          </small>
+          {isCode ? (
+            <Field label="With the build" name="build" placeholder="the same as before" />
+          ) : (
+            <>
+              <Field label="Under the version" name="version" placeholder="the same as before" />
+              <small>
+                A number, an alias, or <code>$LATEST</code> for the current definition. The states that have run must
+                fit it.
+              </small>
+            </>
+          )}
         </Action>
       )}
       {running.length > 0 && (
@@ -181,7 +192,7 @@ export function Actions(props: { user: User; all: Summary[]; redrivable: Summary
           <Field label="Reason" name="reason" />
         </Action>
       )}
-      {only && statusOf(only) === "parked" && (
+      {only && statusOf(only) === "parked" && !isParkedByCode(only) && (
         <Action
           verb="Skip"
           title={`Skip the parked step of ${named(all)}?`}
