@@ -38,7 +38,7 @@ OF_ALL_PRODUCTS = ("tests/upgrade", "tests/dev")
 OF_ALL_FILES = ("tests/manual",)
 #: A test that has the rig build the TypeScript client reads its sources.
 TYPESCRIPT = "clients/typescript"
-BUILDS_TYPESCRIPT = "typescript_client"
+BUILDS_TYPESCRIPT = re.compile(r"typescript_(client|project)")
 CARGO_SETTINGS = ("Cargo.toml", "Cargo.lock", ".cargo", "rustfmt.toml", "clippy.toml", "rust-toolchain.toml")
 RIG = ("tests/rig", "tests/run", "tests/pytest.ini", "tests/requirements.txt", "tests/conftest.py", "clients/python")
 
@@ -195,7 +195,7 @@ def test_files(tree: Tree) -> Parts:
         for path, words in PRODUCTS.items():
             if is_under(test, OF_ALL_PRODUCTS) or any(words.search(module) or words.search(tree.text(module)) for module in modules):
                 files |= products[path]
-        if any(BUILDS_TYPESCRIPT in tree.text(module) for module in modules):
+        if any(BUILDS_TYPESCRIPT.search(tree.text(module)) for module in modules):
             files |= tree.under(TYPESCRIPT)
         return files
 

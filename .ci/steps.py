@@ -93,7 +93,7 @@ SUITES = (
     Suite("tls", ("tests/tls",), ("crates/core/tls",)),
     Suite("backup", ("tests/backup",), ("crates/store/backup", "crates/store/etcd-import")),
     Suite("auth", ("tests/auth",), ("crates/store/frontend", "crates/api/gateway")),
-    Suite("workflows", ("tests/workflows", "conformance/stepfunctions", "conformance/jsonata"), ("crates/workflows",)),
+    Suite("workflows", ("tests/workflows", "conformance/stepfunctions", "conformance/jsonata"), ("crates/workflows", "clients")),
     Suite("python_client", ("tests/python_client",), ("clients/python",)),
     Suite("clients", ("tests/clients",), ("clients", "crates/clients/client")),
     Suite("proxy", ("tests/proxy", "conformance/autobahn"), ("crates/proxy",)),

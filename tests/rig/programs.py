@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
+import json
 import os
 import platform
 import shutil
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from .process import run
@@ -78,6 +79,22 @@ def typescript_client() -> Path:
                 run("npm", "ci", "--ignore-scripts", cwd=package, timeout=FETCH_WITHIN_S)
             run("npm", "run", "build", cwd=package)
     return package
+
+
+def typescript_project(home: Path, files: Mapping[str, str]) -> Path:
+    """A new folder outside the repository, in which our npm package is installed and these files are compiled."""
+    package = typescript_client()
+    home.mkdir()
+    (home / "package.json").write_text('{"type": "module"}')
+    archive = run("npm", "pack", "--ignore-scripts", "--silent", package, cwd=home)
+    run("npm", "install", "--offline", "--no-audit", "--no-fund", f"./{archive}", cwd=home)
+    for name, text in files.items():
+        (home / name).write_text(text + "\n")
+    options = {"strict": True, "module": "NodeNext", "rewriteRelativeImportExtensions": True, "erasableSyntaxOnly": True}
+    types = {"types": ["node"], "typeRoots": [str(package / "node_modules/@types")]}
+    (home / "tsconfig.json").write_text(json.dumps({"compilerOptions": {**options, **types}}))
+    run(package / "node_modules/.bin/tsc", cwd=home)
+    return home
 
 
 def is_older(made: Path, *sources: Path) -> bool:

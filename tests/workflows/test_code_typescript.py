@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import re
 from decimal import Decimal
 
@@ -12,9 +11,7 @@ import quorate
 import quorate.aio
 from manual.pages import fences
 from rig import PATIENCE_S, ROOT, Cluster, Process, run, until
-from rig.programs import typescript_client
-
-from .databases import BALANCE, PROGRAMS, Database, settings
+from rig.programs import typescript_client, typescript_project
 
 ENGINE = ROOT / "clients/typescript/test/engine"
 pytestmark = pytest.mark.needs("node", "npm")
@@ -42,21 +39,8 @@ def worker(cluster, folder):
 
 @pytest.fixture(scope="module")
 def examples(package, module_folder):
-    """A folder outside the checkout, in which the package is installed and the examples of the manual are compiled."""
-    home = module_folder / "examples"
-    home.mkdir()
-    (home / "package.json").write_text('{"type": "module"}')
-    archive = run("npm", "pack", "--ignore-scripts", "--silent", package, cwd=home)
-    run("npm", "install", "--offline", "--no-audit", "--no-fund", f"./{archive}", cwd=home)
-    for page in (ROOT / "docs/start/shop.md", package / "README.md"):
-        for _, fence, text in fences(page):
-            if name := re.fullmatch(r"ts file=(\S+)", fence):
-                (home / name[1]).write_text(text + "\n")
-    options = {"strict": True, "module": "NodeNext", "rewriteRelativeImportExtensions": True, "erasableSyntaxOnly": True}
-    types = {"types": ["node"], "typeRoots": [str(package / "node_modules/@types")]}
-    (home / "tsconfig.json").write_text(json.dumps({"compilerOptions": {**options, **types}}))
-    run(package / "node_modules/.bin/tsc", cwd=home)
-    return home
+    files = {name[1]: text for _, fence, text in fences(package / "README.md") if (name := re.fullmatch(r"ts file=(\S+)", fence))}
+    return typescript_project(module_folder / "examples", files)
 
 
 def start_node(cluster, log, file, **variables):
@@ -173,22 +157,3 @@ def test_rehearsals(binary):
 def test_the_examples_of_the_readme(binary, cluster, examples):
     assert run("node", examples / "travel.js", environment={"QUORATE_ENDPOINTS": cluster.endpoints}) == "3 nights in Rome"
     run("node", examples / "trip.test.js", environment={"QUORATE_BINARY": str(binary)})
-
-
-@pytest.mark.needs(str(PROGRAMS / "postgres"))
-def test_the_shop_keeps_its_balances(binary, folder, examples):
-    bank, ledger = Database(folder / "bank"), Database(folder / "ledger")
-    for database in (bank, ledger):
-        database.ask("ALTER TABLE account ALTER balance TYPE numeric")
-    cluster = Cluster(binary, folder, 1, settings=settings(bank=bank.address, ledger=ledger.address)).up()
-    client = quorate.Client(cluster.endpoints)
-    shop = start_node(cluster, folder / "shop.log", examples / "shop.js")
-    shop.wait_until("it is registered", lambda: cluster[0].request("GET /v1/workflows/checkout").status == 200)
-
-    assert run("node", examples / "order.js", environment={"QUORATE_ENDPOINTS": cluster.endpoints}) == "parcel 1"
-    with pytest.raises(quorate.ExecutionFailed, match="TooHeavy"):
-        client.start("checkout", {"id": "2", "buyer": 1, "item": "piano", "total": 900}).result(PATIENCE_S)
-    assert [client.get(key) for key in ("reserved/1", "reserved/2")] == [b"sofa", None]
-    balances = [database.ask("SELECT balance FROM account WHERE id = 1") for database in (bank, ledger)]
-    assert balances == [BALANCE - Decimal("1200.1"), BALANCE + Decimal("1200.1")]
-    assert len((examples / "shop.ts").read_text().splitlines()) < 59

@@ -13,7 +13,7 @@ import pytest
 import quorate
 from manual.pages import fences
 from rig import PATIENCE_S, ROOT, Cluster, Process, run, until
-from rig.programs import FETCH_WITHIN_S
+from rig.programs import FETCH_WITHIN_S, typescript_project
 
 from .databases import Database, settings
 
@@ -23,57 +23,55 @@ BALANCE = 1_000_000
 TEMPORAL_LINES = 59
 
 
-class PythonShop:
-    worker, customer = "shop.py", "order.py"
+def in_python(home, files):
+    """Makes a folder with the package and these files. Returns the commands of the worker and of the customer."""
+    source = shutil.copytree(ROOT / "clients/python", home / "source", ignore=shutil.ignore_patterns("__pycache__"))
+    python = home / "venv/bin/python"
+    run(sys.executable, "-m", "venv", "--without-pip", home / "venv")
+    run(sys.executable, "-m", "pip", "--python", python, "install", "--no-deps", source, timeout=FETCH_WITHIN_S)
+    shutil.rmtree(source)
+    for name in ("shop.py", "order.py"):
+        (home / name).write_text(files[name])
+    return [python, "-E", home / "shop.py"], [python, "-E", home / "order.py"]
 
-    def __init__(self, home):
-        self.home = home
-        source = shutil.copytree(ROOT / "clients/python", home / "source", ignore=shutil.ignore_patterns("__pycache__"))
-        run(sys.executable, "-m", "venv", "--without-pip", home / "venv")
-        run(sys.executable, "-m", "pip", "--python", home / "venv/bin/python", "install", "--no-deps", source, timeout=FETCH_WITHIN_S)
-        shutil.rmtree(source)
 
-    def command(self, file, folder):
-        """Writes the files into a folder. Returns what runs one of them there."""
-        for name in (self.worker, self.customer):
-            (folder / name).write_text(FILES[name].replace("parcel ", f"{folder.name} "))
-        return [self.home / "venv/bin/python", "-E", file]
+def in_typescript(home, files):
+    typescript_project(home, {name: files[name] for name in ("shop.ts", "order.ts")})
+    return ["node", home / "shop.js"], ["node", home / "order.js"]
 
 
 class Shop:
     """Three nodes, both databases, and the workers of each build. A build is named by the word for its parcels."""
 
     def __init__(self, binary, home, language):
-        self.home, self.language = home, language(home)
+        self.home, self.language = home, language
         self.bank, self.ledger = self.databases = [Database(home / name) for name in ("bank", "ledger")]
         for database in self.databases:
             database.ask(f"DROP TABLE account; CREATE TABLE account AS SELECT 1 AS id, {BALANCE}.00 AS balance")
         self.cluster = Cluster(binary, home, settings=settings(bank=self.bank.address, ledger=self.ledger.address)).up()
         self.client, self.workers = quorate.Client(self.cluster.endpoints), {}
-
-    def options(self, build):
-        return {"cwd": self.home / build, "environment": {"QUORATE_ENDPOINTS": self.cluster.endpoints}}
-
-    def command(self, file, build):
-        (self.home / build).mkdir(exist_ok=True)
-        return self.language.command(file, self.home / build)
+        self.environment = {"QUORATE_ENDPOINTS": self.cluster.endpoints}
 
     def deploy(self, build):
-        count, command = len(self.builds()), self.command(self.language.worker, build)
-        self.workers[build] = (Process(self.home / f"{build}.log"), command)
+        """Returns the command of the customer."""
+        count = len(self.builds())
+        worker, customer = self.language(self.home / build, {name: text.replace("parcel ", f"{build} ") for name, text in FILES.items()})
+        self.workers[build] = (Process(self.home / f"{build}.log"), worker)
         self.restart_worker(build)
         until(f"{build} is current", lambda: [it["current"] for it in self.builds()] == [True, *[False] * count])
+        return customer
 
     def restart_worker(self, build):
         worker, command = self.workers[build]
         worker.kill()
-        worker.spawn(*command, **self.options(build))
+        worker.spawn(*command, environment=self.environment)
 
     def builds(self):
-        try:
-            return self.client.request("GET", "/v1/workflows/checkout/builds")[1].get("builds", [])
-        except quorate.Unreachable:
-            return self.builds()
+        def listed():
+            status, answer = self.client.request("GET", "/v1/workflows/checkout/builds")
+            return [answer.get("builds", [])] if status in (200, 404) else None
+
+        return until("the builds are listed", listed)[0]
 
     def balances(self):
         return [database.ask("SELECT balance FROM account") - BALANCE for database in self.databases]
@@ -85,17 +83,16 @@ def test_the_shop_has_fewer_lines_than_on_temporal(file):
 
 
 @pytest.mark.parametrize("kills", [6, pytest.param(200, marks=pytest.mark.long)])
-@pytest.mark.parametrize("language", [PythonShop])
+@pytest.mark.parametrize("language", [in_python, pytest.param(in_typescript, marks=pytest.mark.needs("node", "npm"))])
 def test_every_balance_is_right_while_workers_and_nodes_are_killed_and_a_build_is_deployed(binary, folder, chance, language, kills):
     shop = Shop(binary, folder, language)
-    shop.deploy("parcel")
-    assert run(*shop.command(shop.language.customer, "parcel"), **shop.options("parcel")) == "parcel 1"
+    assert run(*shop.deploy("parcel"), environment=shop.environment) == "parcel 1"
     paid, orders, numbers = Decimal("1200.10"), [], itertools.count(2)
     assert shop.balances() == [-paid, paid]
 
     def place_orders():
         for number in itertools.islice(numbers, 6):
-            order = {"id": str(number), "buyer": 1, "item": "piano" if number % 5 == 0 else "sofa", "total": f"{number % 3 * 600}.07"}
+            order = {"id": str(number), "buyer": 1, "item": "piano" if number % 5 == 0 else "sofa", "total": Decimal(f"{number % 3 * 600}.07")}
             orders.append((shop.client.start("checkout", order, name=order["id"]), order, list(shop.workers)[-1]))
 
     for kill in range(kills):
@@ -109,7 +106,7 @@ def test_every_balance_is_right_while_workers_and_nodes_are_killed_and_a_build_i
             shop.restart_worker(chance.choice(list(shop.workers)))
 
     for handle, order, _ in orders:
-        if Decimal(order["total"]) > 1000:
+        if order["total"] > 1000:
             handle.signal("approved")
     for handle, order, build in orders:
         if order["item"] == "piano":
@@ -117,7 +114,7 @@ def test_every_balance_is_right_while_workers_and_nodes_are_killed_and_a_build_i
                 handle.result(2 * PATIENCE_S)
         else:
             assert handle.result(2 * PATIENCE_S) == f"{build} {order['id']}", json.dumps(handle.describe())
-            paid += Decimal(order["total"])
+            paid += order["total"]
         kept = [shop.client.get(f"{what}/{order['id']}") for what in ("reserved", "shipped")]
         assert kept == [None if order["item"] == "piano" else b"sofa"] * 2, order
     until("no branch is in doubt", lambda: not any(database.prepared() for database in shop.databases))
