@@ -7,8 +7,7 @@
 // | throws anything else                  | fails with `Quorate.Unknown`              | yes                        |
 // | returns more than 256 KiB, or no JSON | fails with `Quorate.Worker.InvalidOutput` | yes                        |
 
-import { inspect } from "node:util";
-import { messageOf } from "./errors.js";
+import { describeError, messageOf } from "./errors.js";
 import type { Assignment } from "./exchange.js";
 import { parsePayload, stringifyPayload } from "./payload.js";
 import type { Claim } from "./shift.js";
@@ -76,15 +75,17 @@ export async function performActivity(
     result = await activity(parsePayload(assignment.input), task);
   } catch (error) {
     if (error instanceof Failure) return failureReport(error.error, error.cause);
-    const cause = inspect(error);
+    const cause = describeError(error);
     if (!claim.signal.aborted) warn(`the task ${task.operationId} has failed: ${cause}`);
     return failureReport("Quorate.Unknown", cause);
   }
-  return resultReport(result);
+  const report = resultReport(result);
+  if ("error" in report) warn(`the result of the task ${task.operationId} cannot be written: ${report.cause}`);
+  return report;
 }
 
 /** The report of a result, or of the failure to write it. */
-export function resultReport(result: unknown): ActivityReport {
+function resultReport(result: unknown): ActivityReport {
   let output: string;
   try {
     output = stringifyPayload(result);

@@ -1,5 +1,7 @@
 // What can go wrong, and what is known then.
 
+import { inspect } from "node:util";
+
 /** etcd's API has no status of its own for these. Their texts are part of the protocol. */
 const NEEDS_LOGIN = [
   "etcdserver: user name is empty",
@@ -102,4 +104,16 @@ export function messageOf(error: unknown): string {
   // A connection that fails at several addresses of a name has only the errors of these.
   if (error instanceof AggregateError && !error.message) return error.errors.map(messageOf).join(", ");
   return error instanceof Error ? error.message : String(error);
+}
+
+/**
+ * `Type: message` of whatever was thrown, with its stack and its causes. Histories keep this text, so it lacks the error's
+ * other members, in which HTTP clients have whole requests with their passwords.
+ */
+export function describeError(error: unknown, causesMax = 4): string {
+  if (!(error instanceof Error)) return `Error: ${inspect(error, { depth: 0 })}`;
+  const type = error.name === "Error" ? error.constructor.name : error.name;
+  const frames = String(error.stack).match(/^ +at .*/gm) ?? [];
+  const cause = error.cause && causesMax ? [`Caused by ${describeError(error.cause, causesMax - 1)}`] : [];
+  return [`${type}: ${messageOf(error)}`, ...frames, ...cause].join("\n");
 }

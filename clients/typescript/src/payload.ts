@@ -10,6 +10,7 @@
 // Rejected: a parser written in JavaScript, which every payload would pay for.
 
 import { randomUUID } from "node:crypto";
+import { isObject } from "./errors.js";
 
 const MARK = randomUUID();
 const MARKED = new RegExp(`"${MARK}([^"]*)"`, "g");
@@ -48,7 +49,8 @@ export function parsePayload(text: string): unknown {
 
 /**
  * Like `JSON.stringify`, with the types of the table, and `null` for `undefined`. Throws a `TypeError` for what
- * `JSON.stringify` would change silently: NaN, the infinities, a `Map`, a `Set`, and half of a surrogate pair.
+ * `JSON.stringify` would change silently: NaN, the infinities, an invalid date, a function, half of a surrogate pair,
+ * and an instance of a class without `toJSON`, such as a `Map`, an `Error` or a promise.
  */
 export function stringifyPayload(value: unknown): string {
   const text = JSON.stringify(value, replace) ?? "null";
@@ -77,12 +79,22 @@ function revive(_name: string, value: unknown): unknown {
   return WHOLE.test(digits) ? BigInt(digits) : new LongNumber(digits);
 }
 
-function replace(name: string, value: unknown): unknown {
+function replace(this: Record<string, unknown>, name: string, value: unknown): unknown {
   if (typeof value === "bigint" || value instanceof LongNumber) return MARK + value.toString();
   if (typeof value === "number" && !Number.isFinite(value)) throw new TypeError(`${value} is no number in JSON`);
-  if (value instanceof Map || value instanceof Set) throw new TypeError(`a ${value.constructor.name} has no JSON`);
+  if (typeof value === "function" || typeof value === "symbol") throw new TypeError(`a ${typeof value} has no JSON`);
+  if (value === null && this[name] instanceof Date) throw new TypeError("an invalid date has no JSON");
+  if (isObject(value) && !isPlain(value)) {
+    throw new TypeError(`a ${value.constructor?.name} has no JSON: use a plain object or array, or give it \`toJSON\``);
+  }
   if (!name.isWellFormed() || (typeof value === "string" && !value.isWellFormed())) {
     throw new TypeError("a string has half of a surrogate pair");
   }
   return value;
+}
+
+/** Also in another realm, such as that of a test runner. */
+function isPlain(value: object): boolean {
+  const prototype = Object.getPrototypeOf(value);
+  return Array.isArray(value) || !prototype || !Object.getPrototypeOf(prototype);
 }

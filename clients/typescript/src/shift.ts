@@ -39,7 +39,7 @@ const OVERDUE_AFTER_MS = 500;
 const TASKS_MAX = 64;
 const REPORTS_MAX = 256;
 const NAME_CHARS_MAX = 80;
-/** A request takes no further report once it has so many bytes. */
+/** Reports share a request of up to so many bytes. A longer one goes alone, and fits into the 2 MiB that a node takes. */
 const REQUEST_BYTES_MAX = 512 << 10;
 const NEVER = Number.POSITIVE_INFINITY;
 
@@ -69,7 +69,7 @@ export interface WorkerOptions {
   heartbeatMs?: number;
   /** Shown in histories. Default: the machine's name and the id of this process. */
   name?: string;
-  /** Hears of outages, of missing activities, and of what functions throw. Default: `console.warn`. */
+  /** Hears of the start, of outages, of missing activities, and of what functions throw. Default: `console.warn`. */
   warn?: (message: string) => void;
 }
 
@@ -200,10 +200,10 @@ export class Shift<Task extends Assignment, Report extends object> {
     let bytes = 0;
     for (const open of due) {
       const json = open.stage.is === "returned" ? open.stage.json : heartbeatOf(open.task);
+      bytes += Buffer.byteLength(json);
+      if (reports.length === REPORTS_MAX || (reports.length && bytes > REQUEST_BYTES_MAX)) break;
       reports.push({ open, json, isFinal: open.stage.is === "returned" });
       open.dueAt = NEVER;
-      bytes += Buffer.byteLength(json);
-      if (bytes >= REQUEST_BYTES_MAX || reports.length === REPORTS_MAX) break;
     }
     return reports;
   }

@@ -29,6 +29,7 @@ const flow = app.workflow("flow", async (ctx, text: string) => {
   is<number>()(await ctx.step(length, text, { undo: refund, unknown: length }));
   is<{ at: string; id: number | bigint }>()(await ctx.step(stamp, {}));
   is<number | boolean>()(await ctx.race([ctx.step(length, text), ctx.signal<boolean>("go")]));
+  is<(string | null)[]>()(await ctx.step(app.step("gaps", () => ["text", undefined])));
   is<string>()(await ctx.signal("word", { parse: String }));
   is<number>()(await ctx.lock("lock", async (fence) => fence));
   await ctx.child(idle);

@@ -39,6 +39,14 @@ test("results that are ready together share a request, which claims the next tas
   assert.deepEqual(sizes, [16, 16, 16, 16]);
 });
 
+test("a long report does not share its request", async (t) => {
+  const node = await startQueue(t, [taskOf("short", { length: 400_000 }), taskOf("long", { length: 1_900_000 })]);
+  const role = { wanted: {}, perform: async ({ length }) => ({ output: "x".repeat(length) }) };
+  const shift = new Shift(new Nodes([new Endpoint(node.address)]), role, { concurrency: 2 });
+  await runUntil(shift, () => node.results().length === 2);
+  assert.ok(node.requests.every(({ body }) => body.length < 2 << 20));
+});
+
 test("a redelivered task begins only after a heartbeat for it was accepted", async (t) => {
   const tasks = [taskOf("over", { redelivered: true }), taskOf("open", { redelivered: true })];
   const node = await startQueue(t, tasks, ({ taskToken }) => (taskToken === "over" ? "gone" : "accepted"));
@@ -99,6 +107,9 @@ test("a payload keeps each digit, and short numbers stay numbers", () => {
 });
 
 test("what JSON would change silently is no payload", () => {
-  for (const value of [Number.NaN, [new Map()], "\ud800"]) assert.throws(() => stringifyPayload(value), TypeError);
+  const instances = [new Map(), new Error("no"), Promise.resolve(), new Uint8Array(1), new (class Money {})()];
+  const others = [Number.NaN, "\ud800", new Date(Number.NaN), () => {}];
+  for (const value of [...instances, ...others].map((member) => ({ member })))
+    assert.throws(() => stringifyPayload(value), TypeError);
   assert.equal(stringifyPayload(undefined), "null");
 });

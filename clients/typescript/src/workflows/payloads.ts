@@ -19,7 +19,10 @@ export interface Codec {
 /** Checks parsed JSON, and makes a value of it. It throws if the JSON does not fit. */
 export type Parse<Value> = (json: unknown) => Value;
 
-/** A value after its way through JSON: a `Date` is a string, and a number that fits into a `number` is one. */
+/**
+ * A value after its way through JSON: a `Date` is a string, and a number that fits into a `number` is one. `undefined`
+ * is `null`, unless it is a member of an object.
+ */
 export type Received<Value> = unknown extends Value ? Value : Value extends undefined ? null : ReceivedMember<Value>;
 
 // biome-ignore lint/suspicious/noConfusingVoidType: it is the result of a function without one
@@ -31,9 +34,11 @@ type ReceivedMember<Value> = Value extends string | number | boolean | null | un
       ? Json
       : Value extends (...parameters: never[]) => unknown
         ? undefined
-        : Value extends object
-          ? { [Name in keyof Value]: ReceivedMember<Value[Name]> }
-          : Value;
+        : Value extends readonly unknown[]
+          ? { [At in keyof Value]: Received<Value[At]> }
+          : Value extends object
+            ? { [Name in keyof Value]: ReceivedMember<Value[Name]> }
+            : Value;
 
 /** Writes and reads the data of one app. */
 export class Payloads {
