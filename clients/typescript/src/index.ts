@@ -33,7 +33,7 @@ export type { Retry, Row, Statement } from "./workflows/commands.js";
 export type { Context } from "./workflows/context.js";
 export type { Step, StepOptions, Undo, UndoTask, Workflow, WorkflowOptions } from "./workflows/definitions.js";
 export { Cancelled, ExecutionFailed, StepFailed, TimedOut } from "./workflows/failures.js";
-export type { Description, Handle, StartOptions } from "./workflows/handle.js";
+export type { Description, Handle, ResultOptions, StartOptions } from "./workflows/handle.js";
 export type { Codec, Received } from "./workflows/payloads.js";
 export type { Pending } from "./workflows/scope.js";
 export type { ServeOptions } from "./workflows/worker.js";

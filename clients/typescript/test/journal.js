@@ -1,10 +1,20 @@
 // The least of an engine: it asks a worker for decisions, and keeps their journal. The test gives all outcomes.
 
+import { App } from "../dist/index.js";
 import { Runs } from "../dist/workflows/runs.js";
+
+/** An app whose workflow also gets the steps `a` and `b`. */
+export function appOf(flow, options) {
+  const app = new App(options);
+  const steps = { a: app.step("a", (input) => input), b: app.step("b", (input) => input) };
+  app.workflow("flow", (ctx, input) => flow(ctx, steps, input));
+  return app;
+}
 
 export class Journal {
   entries = [];
   readCount = 0;
+  warnings = [];
   time = 1_000_000;
 
   /** An execution of the workflow `flow`. */
@@ -24,7 +34,7 @@ export class Journal {
         decisions: this.entries.slice(from, from + 2),
       };
     };
-    this.runs = new Runs(app, "build", read, () => {});
+    this.runs = new Runs(app, "build", read, (message) => this.warnings.push(message));
   }
 
   /** Each outcome is `[command, result]`, or as the protocol has it. Gives the decision, or `{ parked }`. */
@@ -36,10 +46,10 @@ export class Journal {
     return report.decision ? this.take(report, outcomes) : { parked: report.cause };
   }
 
-  perform(code, input) {
+  perform(code, input, operationId = "operation", claim = new AbortController()) {
     const execution = "arn:aws:states:us-east-1:000000000000:execution:flow:one";
-    const task = { code: { execution, run: "run", time: this.time, ...code }, input, operationId: "operation" };
-    return this.runs.perform(task, new AbortController());
+    const task = { code: { execution, run: "run", time: this.time, ...code }, input, operationId };
+    return this.runs.perform(task, claim);
   }
 
   take(report, outcomes) {

@@ -4,16 +4,8 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { App, Cancelled, Client, Failure, PermissionDenied, Refused } from "../dist/index.js";
-import { Journal } from "./journal.js";
+import { appOf, Journal } from "./journal.js";
 import { DIE, startNode, until } from "./nodes.js";
-
-/** An app whose workflow also gets the steps `a` and `b`. */
-function appOf(flow, options) {
-  const app = new App(options);
-  const steps = { a: app.step("a", (input) => input), b: app.step("b", (input) => input) };
-  app.workflow("flow", (ctx, input) => flow(ctx, steps, input));
-  return app;
-}
 
 test("a replay has the outcomes in their order, and the same time and chance", async () => {
   const app = appOf(async (ctx, { a }) => {

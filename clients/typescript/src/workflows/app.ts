@@ -1,20 +1,23 @@
 // A program's workflows and steps, and the name of this version of them.
 
-import { createHash } from "node:crypto";
-import { readFileSync } from "node:fs";
 import type { Task } from "../activity.js";
+import { hashOfProgram } from "./build.js";
 import type { Context } from "./context.js";
 import type { OptionsFor, Step, StepOptions, Undo, UndoTask, Workflow, WorkflowOptions } from "./definitions.js";
 import { type Codec, Payloads } from "./payloads.js";
+import { isInWorkflow } from "./settle.js";
 
 const NAME = /^[\w.-]{1,64}$/;
 
 export interface AppOptions {
-  /** Names this version of the code. Default: `QUORATE_BUILD`, or else a hash of the files with the definitions. */
+  /** Names this version of the code. Default: `QUORATE_BUILD`, or else a hash of the files with the definitions and their imports. */
   build?: string;
   /** Encrypts inputs, results, signals and shown state. */
   codec?: Codec;
 }
+
+/** What a worker needs of an app to do its tasks. */
+export type Functions = Pick<App, "workflows" | "steps" | "payloads">;
 
 /** Collects workflows and steps. `Client.serve` runs them. */
 export class App {
@@ -60,12 +63,8 @@ export class App {
   get build(): string {
     const named = this.#build || process.env.QUORATE_BUILD;
     if (named) return named;
-    const hash = (data: Buffer | string) => createHash("sha256").update(data).digest("hex");
     try {
-      const digests = [...this.#files].map((file) =>
-        hash(readFileSync(file.startsWith("file:") ? new URL(file) : file)),
-      );
-      return hash(digests.sort().join()).slice(0, 12);
+      return hashOfProgram(this.#files);
     } catch (cause) {
       throw new Error("the source of the workflows cannot be read, so name the build: new App({ build })", { cause });
     }
@@ -77,10 +76,19 @@ export class App {
       throw new TypeError(`a ${kind} is a name and a function`);
     if (!NAME.test(name)) throw new RangeError(`a name has 1 to 64 letters, digits and _-., unlike '${name}'`);
     if (known.has(name)) throw new RangeError(`two functions have the name '${name}'`);
-    known.set(name, definition);
+    const added = kind === "workflow" ? definition : { ...definition, call: outsideWorkflows(name, call) };
+    known.set(name, added);
     this.#files.add(fileThatCalls(this[kind]));
-    return definition;
+    return added;
   }
+}
+
+/** A step that a workflow called itself would have its effect in each replay. */
+function outsideWorkflows(name: string, call: (...parameters: never[]) => unknown): typeof call {
+  return (...parameters) => {
+    if (isInWorkflow()) throw new TypeError(`a workflow calls '${name}' with \`ctx.step(${name}, input)\``);
+    return call(...parameters);
+  };
 }
 
 /** The path or the URL of the code that is calling `callee`. */

@@ -1,7 +1,7 @@
 // The states that stand for what a workflow asks for. docs/workflows/code-protocol.md has the same for other languages.
 
 import type { Step, StepOptions, Undo } from "./definitions.js";
-import { INVALID_INPUT, TIMEOUT } from "./failures.js";
+import { INVALID_INPUT, INVALID_OUTPUT, TIMEOUT } from "./failures.js";
 
 export const SERVICE = "arn:aws:states:::";
 export const SLEEP = { Type: "Wait", TimestampPath: "$" };
@@ -9,11 +9,13 @@ export const LOCK = { Type: "Task", Resource: `${SERVICE}quorate:holdLock`, "Loc
 
 const ATTEMPTS_MAX = 99_999_999;
 const HEARTBEAT_MS = 10_000;
-/** The errors after which a step is tried again. Another build may be able to read an input. */
-const UNKNOWN = ["Quorate.Unknown", TIMEOUT, INVALID_INPUT];
+/** The errors after which a step is tried again. Another build may be able to read an input, or to write a result. */
+const UNKNOWN = ["Quorate.Unknown", TIMEOUT, INVALID_INPUT, INVALID_OUTPUT];
 /** The errors after which a commit is tried again. */
 const PASSING = ["Quorate.Commit.Conflict", "Quorate.Commit.Unavailable"];
 const WHEN_UNKNOWN = { retry: "RETRY", undo: "UNDO_ANYWAY", park: "PARK" };
+/** The input of an undo that takes no result. A result would have to share its 256 KiB. */
+const WITHOUT_RESULT = { "id.$": "$operation.id", "arguments.$": "$operation.arguments" };
 
 /** A state of the States Language. JSON leaves out the members that are undefined. */
 export type State = Record<string, unknown>;
@@ -67,6 +69,7 @@ export function stepArn(home: string, { name }: Step | Undo): string {
 /** The field `Compensate`. An undo is tried again after any error. If its attempts run out, the execution parks. */
 export function compensate(home: string, undo: Step | Undo, unknown: WhenUnknown = "retry"): State {
   const fields = attempts(stepArn(home, undo), undo.options, ["States.ALL"]);
+  if (undo.kind === "step") fields.Parameters = WITHOUT_RESULT;
   if (typeof unknown === "string") return { ...fields, Unknown: WHEN_UNKNOWN[unknown] ?? unknown };
   return { ...fields, Unknown: "QUERY_THEN_UNDO", Query: { Resource: stepArn(home, unknown) } };
 }
@@ -76,7 +79,7 @@ export function child(home: string, undo: Step | Undo | undefined): State {
   const Parameters = {
     "id.$": "$operation.id",
     "arguments.$": "States.StringToJson($.Input)",
-    "result.$": "States.StringToJson($operation.result.Output)",
+    "result.$": undo?.kind === "undo" ? "States.StringToJson($operation.result.Output)" : undefined,
   };
   return {
     ...task(`${SERVICE}states:startExecution.sync`),

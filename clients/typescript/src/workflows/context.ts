@@ -1,11 +1,12 @@
 // All that a workflow can ask for. Each call starts its work at once, and returns a promise that can be cancelled.
 
 import { createHash } from "node:crypto";
+import { messageOf } from "../errors.js";
 import { parsePayload, stringifyPayload } from "../payload.js";
 import type { Retry, Row, State, Statement, WhenUnknown } from "./commands.js";
 import * as commands from "./commands.js";
 import type { Arguments, Step, StepOptions, Undo, Workflow } from "./definitions.js";
-import { failureOf, failureOfChild, INVALID_INPUT, StepFailed } from "./failures.js";
+import { failureOf, failureOfChild } from "./failures.js";
 import { type Parse, type Payloads, PLAIN, type Received } from "./payloads.js";
 import type { Outcome } from "./protocol.js";
 import type { Command, Run } from "./run.js";
@@ -39,6 +40,7 @@ export interface CommitOptions {
 /** What all contexts of one run share. */
 export interface Shared {
   readonly run: Run;
+  readonly steps: ReadonlyMap<string, Step | Undo>;
   readonly payloads: Payloads;
   /** The ARN of the execution. */
   readonly execution: string;
@@ -77,6 +79,9 @@ export class Context<WorkflowInput = unknown> {
     const { undo, unknown, pivot } = options ?? {};
     const { payloads } = this.#shared;
     if (step?.kind !== "step") throw new TypeError("`ctx.step` takes what `app.step` has returned");
+    this.#checkKnown(step);
+    if (undo) this.#checkKnown(undo);
+    if (unknown && typeof unknown !== "string") this.#checkKnown(unknown);
     const state = commands.activity(commands.stepArn(this.#home, step), step.options);
     state.Compensate = undo && commands.compensate(this.#home, undo, unknown);
     state.Pivot = pivot || undefined;
@@ -89,16 +94,35 @@ export class Context<WorkflowInput = unknown> {
     return this.#ask("sleep", commands.SLEEP, `"${end.toISOString()}"`, { kind: "timer", read: () => undefined });
   }
 
-  /** The payload of the next signal with this name, which may have come before. Rejects with `TimedOut`. */
+  /**
+   * The payload of the next signal with this name, which may have come before. Rejects with `TimedOut`.
+   * A signal that `parse` refuses is logged and dropped: its sender is wrong, which is no reason to undo the execution.
+   */
   signal<Payload = unknown>(
     name: string,
     options: { timeoutMs?: number; parse?: Parse<Payload> } = {},
   ): Pending<Payload> {
-    // The sender is wrong, and no later build could mend that. So it is a failure, and does not park.
-    const misfit = (why: string) => new StepFailed(INVALID_INPUT, `The signal '${name}' does not fit: ${why}`);
-    const read = (text: string) => this.#shared.payloads.accept(parsePayload(text), options.parse, misfit);
-    const state = commands.task(`${commands.SERVICE}quorate:waitForSignal`, options.timeoutMs);
-    return this.#ask(`signal ${name}`, state, stringifyPayload({ Name: name }), { read });
+    const { run, payloads } = this.#shared;
+    const { timeoutMs, parse = (json) => json as Payload } = options;
+    const input = stringifyPayload({ Name: name });
+    const begunMs = run.nowMs;
+    return this.#scope.begin((resolve, reject) => {
+      const wait = () => {
+        const leftMs = timeoutMs === undefined ? undefined : begunMs + timeoutMs - run.nowMs;
+        const state = commands.task(`${commands.SERVICE}quorate:waitForSignal`, leftMs);
+        return this.#command(`signal ${name}`, state, input, { kind: "signal" }, onSignal, reject);
+      };
+      const onSignal = (json: unknown) => {
+        try {
+          resolve(parse(payloads.open(json)));
+        } catch (error) {
+          run.warn(`a signal '${name}' does not fit, and is dropped: ${messageOf(error)}`);
+          cancel = wait();
+        }
+      };
+      let cancel = wait();
+      return () => cancel();
+    });
   }
 
   /** A statement for `commit`, with the values of `$1`, `$2` and so on. With `rows`, it must change or return so many. */
@@ -125,6 +149,7 @@ export class Context<WorkflowInput = unknown> {
   child<Result = unknown>(workflow: string, input?: unknown, options?: ChildOptions): Pending<Result>;
   child(workflow: Workflow | string, input?: unknown, options?: unknown): Pending<unknown> {
     const { name, undo } = (options ?? {}) as ChildOptions;
+    if (undo) this.#checkKnown(undo);
     const [machine, writer, reader] =
       typeof workflow === "string"
         ? [workflow, PLAIN, this.#shared.payloads]
@@ -200,9 +225,9 @@ export class Context<WorkflowInput = unknown> {
     this.#shared.run.shown = this.#shared.payloads.write(state);
   }
 
-  /** Sets labels by which people find the execution. `null` removes one. */
+  /** Sets labels by which people find the execution. `null` removes one. It need not be awaited. */
   label(labels: Record<string, string | number | boolean | null>): Pending<void> {
-    return this.#ask("label", { Type: "Pass", Labels: labels }, "null", { read: () => undefined });
+    return this.#ask("label", { Type: "Pass", Labels: labels }, "null", { kind: "label", read: () => undefined });
   }
 
   /** Begins the function anew, with the newest build and an empty journal. Nothing before it is undone any more. */
@@ -234,6 +259,13 @@ export class Context<WorkflowInput = unknown> {
   /** Whether this part of the function has run before. Use it only to keep a log quiet. */
   get isReplaying(): boolean {
     return this.#shared.run.isReplaying;
+  }
+
+  /** A worker finds a step by its name. One that it lacks would be tried for ever, and an undo only when it is too late. */
+  #checkKnown({ kind, name }: Step | Undo): void {
+    if (!kind || this.#shared.steps.get(name)?.kind !== kind) {
+      throw new TypeError(`'${name}' is no step of this workflow's app: define it with \`app.step\``);
+    }
   }
 
   #draw(): Buffer {

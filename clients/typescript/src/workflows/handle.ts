@@ -12,6 +12,13 @@ import { type Payloads, PLAIN, type Received } from "./payloads.js";
 
 /** How long one request waits for the end. A node that stands still is noticed then. */
 const WAIT_MS = 10_000;
+/** The first one is shorter, so that a parked execution is told soon. */
+const FIRST_WAIT_MS = 2000;
+
+export interface ResultOptions extends CallOptions {
+  /** Hears why the execution is parked. The wait goes on, since a redrive may follow. Default: `console.warn`. */
+  onParked?: (reason: string) => void;
+}
 
 export interface StartOptions extends CallOptions {
   /** The name of the execution. A second start with this name and this input finds the first. Default: a new one. */
@@ -29,6 +36,7 @@ export interface Description {
   cause?: string;
   build?: string;
   state?: string;
+  compensation?: { status: string; reason?: string };
   [member: string]: unknown;
 }
 
@@ -72,20 +80,25 @@ export class Handle<Result = unknown> {
   }
 
   /** Waits for the end, through any outage. Rejects with `ExecutionFailed`. `signal` ends only the wait. */
-  async result({ signal }: CallOptions = {}): Promise<Received<Result>> {
+  async result({ signal, onParked }: ResultOptions = {}): Promise<Received<Result>> {
     const options = { signal, timeoutMs: WAIT_MS + ANSWER_WITHIN_MS };
-    for (;;) {
+    const tell = onParked ?? ((reason) => console.warn(`quorate: ${this.workflow}:${this.name} is parked. ${reason}`));
+    let toldReason: string | undefined;
+    for (let waitMs = FIRST_WAIT_MS; ; waitMs = WAIT_MS) {
       let described: Description;
       try {
-        described = bodyOf(await this.#ask("GET", `${this.#path}?wait=${WAIT_MS / 1000}`, options));
+        described = bodyOf(await this.#ask("GET", `${this.#path}?wait=${waitMs / 1000}`, options));
       } catch (error) {
         signal?.throwIfAborted();
         if (error instanceof Unreachable) continue;
         throw error;
       }
-      const { status, output = "null", error, cause } = described;
+      const { status, output = "null", error, cause, compensation } = described;
       if (status === "SUCCEEDED") return this.#payloads.read(output) as Received<Result>;
       if (status !== "RUNNING") throw new ExecutionFailed(status, error, cause);
+      const reason = compensation?.status === "PARKED" ? compensation.reason : undefined;
+      if (reason && reason !== toldReason) tell(reason);
+      toldReason = reason;
     }
   }
 

@@ -2,28 +2,33 @@
 //
 // The function gets one outcome at a time, and runs until it waits after each. A replay gives it the outcomes of the
 // journal in the same way, and compares its commands with those of the journal.
+//
+// The end cancels all commands. Only labels are wanted nevertheless, so a decision of their own comes before the end.
 
 import { randomUUID } from "node:crypto";
+import { describeError } from "../errors.js";
 import { Differs, describeCommand, describeEnding, hasAll } from "./difference.js";
-import { failureIn, StepFailed } from "./failures.js";
+import { Cancelled, failureIn, StepFailed } from "./failures.js";
 import type { Payloads } from "./payloads.js";
 import type { Asked, Decision, Ending, Entry, Outcome } from "./protocol.js";
 import { isSettling, settle } from "./settle.js";
 
 /** How many commands the engine lets be open. Further ones wait here. */
 const OPEN_MAX = 1000;
-/** A decision takes no further command once it has so many characters of them. */
+/** Commands share a decision up to so many characters. A longer one goes alone. */
 const COMMAND_CHARS_MAX = 128 << 10;
 
 /** What the function has asked for. */
 export interface Command extends Asked {
   readonly state: string;
   /** A worker of the build does a `step`. A `lock` stays open after its outcome. The input of a `timer` may change. */
-  readonly kind?: "step" | "lock" | "timer";
+  readonly kind?: "step" | "lock" | "timer" | "signal" | "label";
   /** It must not throw. */
   readonly onOutcome: (outcome: Outcome) => void;
   /** Once it is sent. */
   number?: number;
+  /** It is a lock that was granted. */
+  isHeld?: boolean;
 }
 
 export type End = { output: string } | { nextInput: string } | { thrown: unknown };
@@ -40,6 +45,7 @@ export class Run {
   /** What the function has shown since the last decision, as JSON. */
   shown: string | undefined;
   readonly #payloads: Payloads;
+  readonly #warn: (message: string) => void;
   /** Until it is called. */
   #main: ((run: Run) => Promise<string>) | undefined;
   #end: End | undefined;
@@ -49,10 +55,11 @@ export class Run {
   #sentCount = 0;
 
   /** `main` returns the output as JSON. It is called with the first decision. */
-  constructor(id: string, payloads: Payloads, main: (run: Run) => Promise<string>) {
+  constructor(id: string, payloads: Payloads, warn: (message: string) => void, main: (run: Run) => Promise<string>) {
     this.id = id;
     this.last = id;
     this.#payloads = payloads;
+    this.#warn = warn;
     this.#main = main;
   }
 
@@ -72,6 +79,17 @@ export class Run {
     if (this.#isInTurn()) this.#end ??= end;
   }
 
+  /** Tells the worker's log, but not again in a replay. */
+  warn(message: string): void {
+    if (!this.isReplaying) this.#warn(message);
+  }
+
+  /** The function may await it later, so it does not park. But a bug in a loop that runs aside must not stay hidden. */
+  onUnhandled(error: unknown): void {
+    if (error instanceof Cancelled || failureIn(error)) return;
+    this.warn(`a part that nothing awaits has thrown ${describeError(error)}`);
+  }
+
   /** Whether no other step is open, whose worker could decide at the same time. */
   waitsOnlyForStep(number: number): boolean {
     for (const command of this.#open.values()) {
@@ -86,17 +104,22 @@ export class Run {
     const time = Math.max(timeMs, this.nowMs);
     const taken = await this.#advance(time, outcomes);
     const decision: Decision = { id: randomUUID(), after: this.last, build, time, outcomes: taken, state: this.shown };
-    if (this.#end) return { ...decision, end: endingOf(this.#end, newestBuild) };
+    if (this.#end) {
+      const end = endingOf(this.#end, newestBuild);
+      if (!("failure" in end)) this.#warnOfUnawaited();
+      if (!this.#keepOnlyLabels()) return { ...decision, end };
+    }
     decision.cancels = this.#cancels;
     decision.commands = [];
     let chars = 0;
     for (const command of this.#unsent) {
-      if (this.#open.size >= OPEN_MAX || chars >= COMMAND_CHARS_MAX) break;
       const { name, state, input } = command;
-      decision.commands.push({ name, state, input });
       chars += state.length + input.length;
+      if (this.#open.size >= OPEN_MAX || (decision.commands.length && chars > COMMAND_CHARS_MAX)) break;
+      decision.commands.push({ name, state, input });
       this.#send(command);
     }
+    this.#checkLocks();
     decision.more = this.#unsent.size > 0;
     this.#count(decision.id);
     return decision;
@@ -106,7 +129,7 @@ export class Run {
   async replay(entry: Entry): Promise<void> {
     this.isReplaying = true;
     const taken = await this.#advance(entry.time, entry.outcomes);
-    if (this.#end) {
+    if (this.#end && !(entry.commands[0]?.name === "label" && this.#keepOnlyLabels())) {
       const journal = entry.commands.length ? describeCommand(entry.commands[0]) : "goes on";
       throw new Differs(this.#sentCount, journal, describeEnding(endingOf(this.#end, "")));
     }
@@ -139,6 +162,7 @@ export class Run {
       const command = this.#open.get(outcome.command);
       if (!command || this.#end) continue; // an earlier outcome has made the function cancel it
       if (command.kind !== "lock" || outcome.output === undefined) this.#open.delete(outcome.command);
+      else command.isHeld = true;
       taken.push(outcome.command);
       await settle(this, () => command.onOutcome(outcome));
     }
@@ -156,10 +180,34 @@ export class Run {
   /** A function that something else has woken could not be replayed. So its next decision parks the execution. */
   #isInTurn(): boolean {
     if (isSettling(this)) return true;
-    this.#end ??= {
-      thrown: new Error("a workflow may await only its context: timers, files and sockets belong into steps"),
-    };
+    const rule = "a workflow may await only its context: timers, files and sockets belong into steps";
+    if (!this.#end) this.#warn(rule); // the next decision may be days away
+    this.#end ??= { thrown: new Error(rule) };
     return false;
+  }
+
+  /** Returns whether a label is left to send. Locks are kept, since undos may follow. */
+  #keepOnlyLabels(): boolean {
+    for (const command of this.#unsent) if (command.kind !== "label") this.#unsent.delete(command);
+    this.#cancels = [];
+    return this.#unsent.size > 0 && this.#open.size < OPEN_MAX;
+  }
+
+  #warnOfUnawaited(): void {
+    const lost = [...this.#open.values(), ...this.#unsent].filter(({ kind }) => !kind || kind === "step");
+    const names = [...new Set(lost.map(({ name }) => name))].join(", ");
+    if (names) this.warn(`it ends without awaiting ${names}, which is cancelled or never begins`);
+  }
+
+  /** Throws if the function waits for nothing but locks that it holds itself. */
+  #checkLocks(): void {
+    for (const { kind } of this.#open.values()) if (kind !== "lock") return;
+    const locks = [...this.#open.values()];
+    const held = new Set(locks.filter(({ isHeld }) => isHeld).map(({ input }) => input));
+    const wanted = locks.filter(({ isHeld }) => !isHeld).map(({ input }) => input);
+    if (wanted.length && !this.#unsent.size && wanted.every((name) => held.has(name))) {
+      throw new Error(`the workflow holds the lock ${wanted[0]} and asks for it again, so it would wait for ever`);
+    }
   }
 
   #send(command: Command): void {

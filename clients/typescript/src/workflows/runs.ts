@@ -9,18 +9,18 @@
 // | the code differs from the journal, or has a bug  | fail the decision task, which parks the execution         |
 // | the receipt is not `decided`, or the run is over | forget the run                                            |
 
-import { inspect } from "node:util";
 import { Failure, failureReport } from "../activity.js";
+import { describeError } from "../errors.js";
 import { parsePayload } from "../payload.js";
 import type { Claim } from "../shift.js";
-import type { App } from "./app.js";
+import type { Functions } from "./app.js";
 import { Context } from "./context.js";
 import { Differs } from "./difference.js";
 import { INVALID_INPUT } from "./failures.js";
 import type { CodeAssignment, CodeReport, Outcome, Page, Question } from "./protocol.js";
 import { Run } from "./run.js";
 import { type Slot, Slots } from "./slots.js";
-import { performStep } from "./steps.js";
+import { Steps } from "./steps.js";
 
 /** The longest decision that fits into a request however it has to be escaped. */
 const DECISION_BYTES_MAX = 700 << 10;
@@ -35,24 +35,26 @@ export type ReadJournal = (execution: string, from: number, claim: Claim) => Pro
 export class Runs {
   /** The current build of each workflow, as far as it is known. */
   readonly newestBuilds = new Map<string, string>();
-  readonly #app: App;
+  readonly #app: Functions;
   readonly #build: string;
   readonly #readJournal: ReadJournal;
   readonly #warn: (message: string) => void;
   readonly #slots = new Slots();
+  readonly #steps: Steps;
 
-  constructor(app: App, build: string, readJournal: ReadJournal, warn: (message: string) => void) {
+  constructor(app: Functions, build: string, readJournal: ReadJournal, warn: (message: string) => void) {
     this.#app = app;
     this.#build = build;
     this.#readJournal = readJournal;
     this.#warn = warn;
+    this.#steps = new Steps(app, warn);
   }
 
   async perform(task: CodeAssignment, claim: Claim): Promise<CodeReport> {
     const { code } = task;
     const begunAt = performance.now();
     if (code.kind === "decision") return this.#onQuestion(code, JSON.parse(task.input), claim, begunAt);
-    const report = await performStep(this.#app, task, claim, this.#warn);
+    const report = await this.#steps.perform(task, claim);
     if (code.command === undefined || !("output" in report)) return report;
     return { ...report, ...(await this.#onResult(code, { command: code.command, output: report.output }, begunAt)) };
   }
@@ -131,13 +133,14 @@ export class Runs {
   }
 
   #begin(code: Code, text: string): Run {
-    const { workflows, payloads } = this.#app;
+    const { workflows, steps, payloads } = this.#app;
     const workflow = workflows.get(workflowOf(code));
     if (!workflow) throw new Error(`this build has no workflow '${workflowOf(code)}'`);
     const misfit = (why: string) => new Failure(INVALID_INPUT, `The input of '${workflow.name}' does not fit: ${why}`);
-    return new Run(code.run, payloads, async (run) => {
+    const warn = (message: string) => this.#warn(`${code.execution}: ${message}`);
+    return new Run(code.run, payloads, warn, async (run) => {
       const input = payloads.accept(parsePayload(text), workflow.options.parse, misfit) as never;
-      const ctx = new Context({ run, payloads, execution: code.execution, drawCount: 0 });
+      const ctx = new Context({ run, steps, payloads, execution: code.execution, drawCount: 0 });
       return payloads.write(await workflow.call(ctx, input));
     });
   }
@@ -145,7 +148,7 @@ export class Runs {
   #reasonFor(error: unknown): string {
     return error instanceof Differs
       ? `The build ${this.#build} differs from the journal. ${error.message} Redrive it with a build that fits.`
-      : `The build ${this.#build} has thrown an error. Redrive it with a build that mends that.\n${inspect(error)}`;
+      : `The build ${this.#build} has thrown an error. Redrive it with a build that mends that.\n${describeError(error)}`;
   }
 }
 

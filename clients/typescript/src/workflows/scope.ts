@@ -37,6 +37,7 @@ export class Scope {
       cancel = () => {
         if (!this.#pending.delete(cancel)) return;
         cancelWork();
+        promise.catch(() => {}); // a real timer may have called this, and its rejections would end the process
         reject(new Cancelled());
       };
       this.#pending.add(cancel);

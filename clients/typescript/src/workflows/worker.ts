@@ -36,6 +36,9 @@ export async function serve(nodes: Nodes, app: App, options: ServeOptions): Prom
   options.signal?.addEventListener("abort", stop, { signal: stopped.signal });
   try {
     while (!stopped.signal.aborted && !(await worker.register())) await pause(OUTAGE_PAUSE_MS, stopped.signal);
+    const names = [...app.workflows.keys()].join(", ");
+    if (!stopped.signal.aborted)
+      settings.warn(`the worker ${settings.name} serves the build ${worker.build} of ${names}`);
     await Promise.all([new Shift(nodes, worker, settings).run(stopped.signal), worker.keepRegistered(stopped.signal)]);
   } finally {
     stop();
@@ -44,9 +47,9 @@ export async function serve(nodes: Nodes, app: App, options: ServeOptions): Prom
 
 class BuildWorker implements Role<CodeAssignment, CodeReport> {
   wanted = { builds: [] as string[] };
+  readonly build: string;
   readonly #nodes: Nodes;
   readonly #app: App;
-  readonly #build: string;
   readonly #warn: (message: string) => void;
   readonly #runs: Runs;
   /** The builds that it serves of each workflow, as `WORKFLOW/BUILD`. */
@@ -56,9 +59,9 @@ class BuildWorker implements Role<CodeAssignment, CodeReport> {
   constructor(nodes: Nodes, app: App, warn: (message: string) => void) {
     this.#nodes = nodes;
     this.#app = app;
-    this.#build = app.build;
+    this.build = app.build;
     this.#warn = warn;
-    this.#runs = new Runs(app, this.#build, (...asked) => this.#readJournal(...asked), warn);
+    this.#runs = new Runs(app, this.build, (...asked) => this.#readJournal(...asked), warn);
   }
 
   perform(task: CodeAssignment, claim: Claim): Promise<CodeReport> {
@@ -73,13 +76,13 @@ class BuildWorker implements Role<CodeAssignment, CodeReport> {
   async register(): Promise<boolean> {
     try {
       for (const { name, options } of this.#app.workflows.values()) {
-        const body = JSON.stringify({ build: this.#build, timeoutSeconds: wholeSeconds(options.timeoutMs) });
+        const body = JSON.stringify({ build: this.build, timeoutSeconds: wholeSeconds(options.timeoutMs) });
         const answer = await this.#nodes.request("POST", `/v1/workflows/${name}/builds`, { body, idempotent: true });
         const { current, adopts } = bodyOf<{ current: string; adopts: string[] }>(answer);
         this.#runs.newestBuilds.set(name, current);
         this.#served.set(
           name,
-          [this.#build, ...adopts].map((build) => `${name}/${build}`),
+          [this.build, ...adopts].map((build) => `${name}/${build}`),
         );
       }
     } catch (error) {

@@ -21,6 +21,16 @@ test("a handle reads the state, gives up a wait, and stops", async () => {
   await assert.rejects(handle.result(), { name: "ExecutionFailed", status: "ABORTED", cause: "enough" });
 });
 
+test("children that are cancelled at once do not run on, a bad signal is dropped, and a last label counts", async () => {
+  const handle = await client.start("hasty", null, { name: "hasty" });
+  for (const number of ["seven", 7]) await handle.signal("number", number);
+  assert.equal(await handle.result(), 7);
+  assert.deepEqual((await handle.describe()).labels, { began: "true", ended: "true" });
+  await assert.rejects(client.execution("twoSteps", "hasty-unsent").describe(), Refused);
+  const sent = client.execution("twoSteps", "hasty-sent").result({ signal: AbortSignal.timeout(20_000) });
+  await assert.rejects(sent, (error) => error.status === "ABORTED" || error instanceof Refused);
+});
+
 test("a function that starts anew keeps its signals, of which a repeated one counts once", async () => {
   const handle = await client.start("rounds", []);
   for (const number of [10, 10, 20, 0]) await handle.signal("next", number, { id: `id-${number}` });

@@ -99,6 +99,36 @@ test("a workflow that cannot end says why", async () => {
   }
 });
 
+test("a result that cannot be written is tried again, and an undo that takes no result gets none", async () => {
+  const app = new App();
+  const results = [new Map(), "r".repeat(200_000)];
+  let undone;
+  const make = app.step("make", () => results.shift());
+  const unmake = app.step("unmake", (input) => (undone = input.length));
+  const flow = app.workflow("flow", async (ctx) => {
+    await ctx.step(make, "i".repeat(200_000), { undo: unmake });
+    throw new Failure("Enough");
+  });
+  await assert.rejects((await Rehearsal.start(app, flow)).result(), { error: "Enough" });
+  assert.equal(undone, 200_000);
+});
+
+test("a mock replaces a step, and one for a workflow of the app is refused", async () => {
+  const app = new App();
+  const charge = app.step("charge", () => "real");
+  const pay = app.workflow("pay", (ctx) => ctx.step(charge, 5));
+  assert.equal(await (await Rehearsal.start(app, pay, undefined, { mocks: { charge: (n) => -n } })).result(), -5);
+  await assert.rejects(Rehearsal.start(app, pay, undefined, { mocks: { pay: () => 1 } }), /runs for real/);
+});
+
+test("an endless loop ends the rehearsal", { timeout: 30_000 }, async () => {
+  const app = new App();
+  const poll = app.workflow("poll", async (ctx) => {
+    for (;;) await ctx.sleep(1000);
+  });
+  await assert.rejects((await Rehearsal.start(app, poll, undefined, { tasksMax: 50 })).result(), /after 50 tasks/);
+});
+
 test("a missing engine is named", async (t) => {
   const { QUORATE_BINARY } = process.env;
   t.after(() => Object.assign(process.env, { QUORATE_BINARY }));

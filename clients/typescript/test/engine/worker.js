@@ -52,6 +52,16 @@ app.workflow("mixed", async (ctx) => {
   return results;
 });
 
+app.workflow("hasty", async (ctx) => {
+  const [unsent, sent] = ["unsent", "sent"].map((it) => ctx.child(twoSteps, undefined, { name: `${ctx.name}-${it}` }));
+  unsent.cancel();
+  await ctx.label({ began: true });
+  sent.cancel();
+  const number = await ctx.signal("number", { parse: BigInt });
+  ctx.label({ ended: true });
+  return number;
+});
+
 app.workflow("rounds", async (ctx, seen) => {
   const number = await ctx.signal("next");
   return number ? ctx.restart([...seen, await ctx.step(addOne, number)]) : seen;

@@ -4,10 +4,9 @@ import { AssertionError } from "node:assert";
 import { messageOf } from "../../errors.js";
 import type { App } from "../app.js";
 import type { Workflow } from "../definitions.js";
-import { type Fault, Rehearsal } from "./rehearsal.js";
-import type { StandInOptions } from "./stand-ins.js";
+import { type Fault, Rehearsal, type RehearsalOptions } from "./rehearsal.js";
 
-export interface EveryFaultOptions<Result = unknown> extends StandInOptions {
+export interface EveryFaultOptions<Result = unknown> extends Omit<RehearsalOptions, "faults"> {
   /** Puts the world of the steps in order before each run. */
   before?: () => unknown;
   /** Asserts after the end of each run that the world is right. */

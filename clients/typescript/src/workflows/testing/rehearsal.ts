@@ -5,18 +5,19 @@ import type { LastReceipt } from "../../exchange.js";
 import type { App } from "../app.js";
 import { type Statement, wholeSeconds } from "../commands.js";
 import type { Arguments, Workflow } from "../definitions.js";
-import { ExecutionFailed } from "../failures.js";
+import { ExecutionFailed, INVALID_INPUT, INVALID_OUTPUT } from "../failures.js";
 import type { Description } from "../handle.js";
 import type { Received } from "../payloads.js";
 import type { CodeAssignment, CodeReport, Page } from "../protocol.js";
 import { Runs } from "../runs.js";
 import { Engine } from "./engine.js";
-import { COMMIT, nameOf, REJECTED, type StandInOptions, StandIns, type Work } from "./stand-ins.js";
+import { COMMIT, nameOf, REJECTED, type StandInOptions, StandIns, type Work, withMocks } from "./stand-ins.js";
 
 /** After so many attempts in a row that have thrown, a step is taken to be broken. */
 const ATTEMPTS_MAX = 20;
-/** A workflow with more tasks than this between two calls of the test is taken to be endless. */
-const TASKS_MAX = 1_000_000;
+const TASKS_MAX = 10_000;
+/** The errors with which a step is tried for ever, although waiting mends nothing in a test. */
+const BROKEN = ["Quorate.Unknown", INVALID_INPUT, INVALID_OUTPUT];
 
 /**
  * What goes wrong at one step, commit or undo.
@@ -43,6 +44,10 @@ export interface Attempt {
 
 export interface RehearsalOptions extends StandInOptions {
   faults?: readonly Fault[];
+  /** A workflow with more tasks than this in one call of the test is taken to be endless. Default: 10,000. */
+  tasksMax?: number;
+  /** Hears what a worker would log. Default: `console.warn`. */
+  warn?: (message: string) => void;
 }
 
 /** The execution while nothing is left to do. */
@@ -66,13 +71,15 @@ export class Rehearsal<Result = unknown> implements AsyncDisposable {
   readonly #runs: Runs;
   readonly #standIns: StandIns;
   #rest: Rest = { status: "RUNNING", time: 0 };
+  readonly #tasksMax: number;
   #thrownCount = 0;
 
   private constructor(app: App, options: RehearsalOptions) {
     const readJournal = (execution: string, from: number) => this.#engine.ask<Page>("journal", { execution, from });
     this.faults = options.faults ?? [];
     this.#app = app;
-    this.#runs = new Runs(app, "test", readJournal, () => {});
+    this.#tasksMax = options.tasksMax ?? TASKS_MAX;
+    this.#runs = new Runs(withMocks(app, options), "test", readJournal, options.warn ?? console.warn);
     this.#standIns = new StandIns(options);
   }
 
@@ -88,6 +95,8 @@ export class Rehearsal<Result = unknown> implements AsyncDisposable {
     value?: unknown,
     options: RehearsalOptions = {},
   ): Promise<Rehearsal> {
+    const mocked = Object.keys(options.mocks ?? {}).find((name) => app.workflows.has(name));
+    if (mocked) throw new TypeError(`'${mocked}' is a workflow of the app, which runs for real: mock its steps`);
     const timeouts = [...app.workflows].map(([name, it]) => [name, wholeSeconds(it.options.timeoutMs) ?? null]);
     const input = app.payloads.write(value);
     const start = { workflows: Object.fromEntries(timeouts), workflow: workflow.name, name: "test", input };
@@ -162,7 +171,7 @@ export class Rehearsal<Result = unknown> implements AsyncDisposable {
   }
 
   async #goOn(until: number | null): Promise<void> {
-    for (let count = 0; count < TASKS_MAX; count++) {
+    for (let count = 0; count < this.#tasksMax; count++) {
       const answer = await this.#engine.ask<{ rest: Rest } | { task: Work } | { call: Work }>("next", { until });
       if ("rest" in answer) {
         this.#rest = answer.rest;
@@ -172,7 +181,8 @@ export class Rehearsal<Result = unknown> implements AsyncDisposable {
       if (work.code?.kind === "decision") await this.#report(work, await this.#perform(work));
       else await this.#attempt(work);
     }
-    throw new AssertionError({ message: `the workflow has not come to rest after ${TASKS_MAX} tasks` });
+    const advice = "If it polls for ever, use `advance`; if it is only long, raise `tasksMax`";
+    throw new AssertionError({ message: `the workflow has not come to rest after ${this.#tasksMax} tasks. ${advice}` });
   }
 
   /** A task without a report times out, as that of a dead worker does. A call is the engine's own, and is made once. */
@@ -187,7 +197,7 @@ export class Rehearsal<Result = unknown> implements AsyncDisposable {
     if (fault === "crash" || fault === "repeat") this.#runs.clear();
     if (fault === "crash" && !isCall) return;
     const report = await this.#perform(work);
-    this.#thrownCount = report.error === "Quorate.Unknown" ? this.#thrownCount + 1 : 0;
+    this.#thrownCount = BROKEN.includes(report.error ?? "") ? this.#thrownCount + 1 : 0;
     if (this.#thrownCount >= ATTEMPTS_MAX) {
       throw new AssertionError({
         message: `'${nameOf(work)}' has thrown ${ATTEMPTS_MAX} times in a row:\n${report.cause}`,

@@ -3,6 +3,7 @@
 import { AssertionError } from "node:assert";
 import { Failure } from "../../activity.js";
 import { parsePayload, stringifyPayload } from "../../payload.js";
+import type { Functions } from "../app.js";
 import type { Branch, Row, Statement } from "../commands.js";
 import type { CodeAssignment, CodeReport } from "../protocol.js";
 
@@ -27,7 +28,7 @@ export interface StandInOptions {
    * reject them. Default: each commit succeeds, and has no rows.
    */
   commit?: (statements: Statement[]) => unknown;
-  /** By the name of an activity, of a state machine, or of a resource such as `http:invoke`. Each gets the input. */
+  /** By the name of a step, of an activity, of a state machine, or of a resource such as `http:invoke`. Each gets the input. */
   mocks?: Record<string, (input: never) => unknown>;
 }
 
@@ -69,6 +70,16 @@ export class StandIns {
     this.commits.push(statements);
     return { Branches: branches.map(({ Statements }) => ({ Records: Statements.map(() => rows.shift() ?? null) })) };
   }
+}
+
+/** The functions of the app, with mocks in the places of the steps that have their names. */
+export function withMocks({ workflows, steps, payloads }: Functions, { mocks = {} }: StandInOptions): Functions {
+  const replaced = new Map(steps);
+  for (const [name, call] of Object.entries(mocks)) {
+    const step = steps.get(name);
+    if (step) replaced.set(name, { ...step, call });
+  }
+  return { workflows, steps: replaced, payloads };
 }
 
 /** What a test calls the work. */
