@@ -12,6 +12,8 @@ import type { Assignment } from "./exchange.js";
 import { parsePayload, stringifyPayload } from "./payload.js";
 import type { Claim } from "./shift.js";
 
+export const INVALID_OUTPUT = "Quorate.Worker.InvalidOutput";
+
 /** The limits of a node on one report. */
 const OUTPUT_BYTES_MAX = 256 << 10;
 const ERROR_CHARS_MAX = 256;
@@ -90,10 +92,10 @@ function resultReport(result: unknown): ActivityReport {
   try {
     output = stringifyPayload(result);
   } catch (error) {
-    return failureReport("Quorate.Worker.InvalidOutput", messageOf(error));
+    return failureReport(INVALID_OUTPUT, messageOf(error));
   }
   if (Buffer.byteLength(output) <= OUTPUT_BYTES_MAX) return { output };
-  return failureReport("Quorate.Worker.InvalidOutput", `The result has more than ${OUTPUT_BYTES_MAX} bytes.`);
+  return failureReport(INVALID_OUTPUT, `The result has more than ${OUTPUT_BYTES_MAX} bytes.`);
 }
 
 /** The report of a failure. A node would refuse the whole request for a text that is too long or no Unicode. */

@@ -85,7 +85,9 @@ function replace(this: Record<string, unknown>, name: string, value: unknown): u
   if (typeof value === "function" || typeof value === "symbol") throw new TypeError(`a ${typeof value} has no JSON`);
   if (value === null && this[name] instanceof Date) throw new TypeError("an invalid date has no JSON");
   if (isObject(value) && !isPlain(value)) {
-    throw new TypeError(`a ${value.constructor?.name} has no JSON: use a plain object or array, or give it \`toJSON\``);
+    throw new TypeError(
+      `the class ${value.constructor?.name} has no JSON: use a plain object or array, or give it \`toJSON\``,
+    );
   }
   if (!name.isWellFormed() || (typeof value === "string" && !value.isWellFormed())) {
     throw new TypeError("a string has half of a surrogate pair");

@@ -9,6 +9,7 @@
 // | a task has run for 100 ms, and regularly | send a heartbeat; the first one confirms the claim                   |
 // | a task has its final report              | send that, and ask for a task in its place                           |
 // | the receipt of a heartbeat is `gone`     | abort the task; it keeps its room until it returns                   |
+// | an aborted task does not return          | take its room back after a while, if the role says so                |
 // | a receipt is `unknown`                   | report again                                                         |
 // | a request with reports is overdue        | keep waiting for it, and send all heartbeats through the `Standby`   |
 // | a stop, or a refusal                     | ask for no more tasks, and end when all are reported                 |
@@ -41,12 +42,16 @@ const REPORTS_MAX = 256;
 const NAME_CHARS_MAX = 80;
 /** Reports share a request of up to so many bytes. A longer one goes alone, and fits into the 2 MiB that a node takes. */
 const REQUEST_BYTES_MAX = 512 << 10;
+/** How many aborted tasks may run on without a room. */
+const ABANDONED_MAX = 1000;
 const NEVER = Number.POSITIVE_INFINITY;
 
 /** A kind of worker. `Task` is a member of an answer's `tasks`, and `Report` has the members beside `taskToken`. */
 export interface Role<Task extends Assignment, Report extends object> {
   /** It is read for each request. */
   readonly wanted: Wanted;
+  /** How long an aborted task keeps its room. Default: until it returns. */
+  readonly abandonAfterMs?: number;
   /** Does a task, and returns its final report. A rejection is a bug: it stops the shift, and the task times out. */
   perform(task: Task, claim: Claim): Promise<Report>;
   /**
@@ -76,7 +81,7 @@ export interface WorkerOptions {
 type Stage<Report> =
   | { is: "confirming" }
   | { is: "running"; claim: AbortController }
-  | { is: "cancelled" }
+  | { is: "cancelled"; timer: NodeJS.Timeout | undefined }
   | { is: "returned"; report: Report; json: string };
 
 /** A task that the worker has. */
@@ -115,6 +120,7 @@ export class Shift<Task extends Assignment, Report extends object> {
   readonly #open = new Map<string, Open<Task, Report>>();
   /** When each request with reports that is under way is overdue, or is so again. */
   readonly #requests = new Set<{ overdueAt: number }>();
+  readonly #abandoned = new Set<Open<Task, Report>>();
   #isPolling = false;
   /** How many tasks the requests under way ask for, and how many final reports they carry, whose room is free. */
   #askedCount = 0;
@@ -251,12 +257,22 @@ export class Shift<Task extends Assignment, Report extends object> {
       open.dueAt = stage.is === "returned" ? now : now + this.#options.heartbeatMs;
       if (stage.is === "confirming") void this.#perform(open);
     } else if (stage.is === "running") {
-      open.stage = { is: "cancelled" };
+      const afterMs = this.#role.abandonAfterMs;
+      const timer = afterMs === undefined ? undefined : setTimeout(() => this.#abandon(open), afterMs);
+      open.stage = { is: "cancelled", timer };
       stage.claim.abort(new DOMException("the task has timed out or was stopped", "AbortError"));
     } else {
       this.#open.delete(open.task.taskToken);
       if (stage.is === "returned") this.#tellReceipt(open.task, stage.report, receipt);
     }
+  }
+
+  #abandon(open: Open<Task, Report>): void {
+    if (this.#abandoned.size >= ABANDONED_MAX) return;
+    this.#options.warn("a function ignores that its `task.signal` is aborted, so another task takes its room");
+    this.#abandoned.add(open);
+    this.#open.delete(open.task.taskToken);
+    this.#changed();
   }
 
   #onTask(task: Task): void {
@@ -284,6 +300,8 @@ export class Shift<Task extends Assignment, Report extends object> {
 
   #onReturned(open: Open<Task, Report>, report: Report): void {
     if (open.stage.is === "cancelled") {
+      clearTimeout(open.stage.timer);
+      this.#abandoned.delete(open);
       this.#open.delete(open.task.taskToken);
       this.#tellReceipt(open.task, report, "gone");
       return;

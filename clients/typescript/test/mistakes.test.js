@@ -65,6 +65,10 @@ test("a signal that does not fit is logged once and dropped, and the wait keeps 
   journal.replaceWorker(app);
   assert.deepEqual((await journal.decide([1, 7])).end, { output: "7" });
   assert.equal(journal.warnings.length, 1);
+  const late = new Journal(app);
+  await late.decide();
+  late.time += 65_000;
+  assert.equal((await late.decide([0, "seven"])).end.failure.error, "States.Timeout");
 });
 
 test("a bug in a part that nothing awaits is logged", async () => {

@@ -63,6 +63,13 @@ test("a task that is gone is aborted, and its result is not sent", async (t) => 
   assert.deepEqual(node.batches, [[{ taskToken: "t" }]]);
 });
 
+test("a task that ignores its abort loses its room, if its role says so", { timeout: 15_000 }, async (t) => {
+  const node = await startQueue(t, [taskOf("hangs"), taskOf("next")], () => "gone");
+  const perform = async ({ taskToken }) => (taskToken === "hangs" ? SILENCE : { output: "1" });
+  const role = { wanted: {}, abandonAfterMs: 10, perform };
+  await runUntil(new Shift(new Nodes([new Endpoint(node.address)]), role, { warn() {} }), () => node.results().length);
+});
+
 test("another node gets heartbeats while a report is overdue", async (t) => {
   const other = await startQueue(t, []);
   const late = await startQueue(t, [taskOf("t")], () => until(() => other.batches.length).then(() => "accepted"));

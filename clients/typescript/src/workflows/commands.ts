@@ -1,7 +1,7 @@
 // The states that stand for what a workflow asks for. docs/workflows/code-protocol.md has the same for other languages.
 
 import type { Step, StepOptions, Undo } from "./definitions.js";
-import { INVALID_INPUT, INVALID_OUTPUT, TIMEOUT } from "./failures.js";
+import { INVALID_INPUT, TIMEOUT } from "./failures.js";
 
 export const SERVICE = "arn:aws:states:::";
 export const SLEEP = { Type: "Wait", TimestampPath: "$" };
@@ -9,8 +9,8 @@ export const LOCK = { Type: "Task", Resource: `${SERVICE}quorate:holdLock`, "Loc
 
 const ATTEMPTS_MAX = 99_999_999;
 const HEARTBEAT_MS = 10_000;
-/** The errors after which a step is tried again. Another build may be able to read an input, or to write a result. */
-const UNKNOWN = ["Quorate.Unknown", TIMEOUT, INVALID_INPUT, INVALID_OUTPUT];
+/** The errors after which a step is tried again. Another build may be able to read an input. */
+const UNKNOWN = ["Quorate.Unknown", TIMEOUT, INVALID_INPUT];
 /** The errors after which a commit is tried again. */
 const PASSING = ["Quorate.Commit.Conflict", "Quorate.Commit.Unavailable"];
 const WHEN_UNKNOWN = { retry: "RETRY", undo: "UNDO_ANYWAY", park: "PARK" };

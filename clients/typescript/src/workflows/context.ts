@@ -6,7 +6,7 @@ import { parsePayload, stringifyPayload } from "../payload.js";
 import type { Retry, Row, State, Statement, WhenUnknown } from "./commands.js";
 import * as commands from "./commands.js";
 import type { Arguments, Step, StepOptions, Undo, Workflow } from "./definitions.js";
-import { failureOf, failureOfChild } from "./failures.js";
+import { failureOf, failureOfChild, TIMEOUT } from "./failures.js";
 import { type Parse, type Payloads, PLAIN, type Received } from "./payloads.js";
 import type { Outcome } from "./protocol.js";
 import type { Command, Run } from "./run.js";
@@ -107,20 +107,22 @@ export class Context<WorkflowInput = unknown> {
     const input = stringifyPayload({ Name: name });
     const begunMs = run.nowMs;
     return this.#scope.begin((resolve, reject) => {
-      const wait = () => {
-        const leftMs = timeoutMs === undefined ? undefined : begunMs + timeoutMs - run.nowMs;
+      const wait = (leftMs: number | undefined) => {
         const state = commands.task(`${commands.SERVICE}quorate:waitForSignal`, leftMs);
         return this.#command(`signal ${name}`, state, input, { kind: "signal" }, onSignal, reject);
       };
       const onSignal = (json: unknown) => {
+        const opened = payloads.open(json); // a wrong codec is the worker's fault, so it parks
         try {
-          resolve(parse(payloads.open(json)));
+          resolve(parse(opened));
         } catch (error) {
           run.warn(`a signal '${name}' does not fit, and is dropped: ${messageOf(error)}`);
-          cancel = wait();
+          const leftMs = timeoutMs === undefined ? undefined : begunMs + timeoutMs - run.nowMs;
+          if (leftMs !== undefined && leftMs <= 0) reject(failureOf(TIMEOUT));
+          else cancel = wait(leftMs);
         }
       };
-      let cancel = wait();
+      let cancel = wait(timeoutMs);
       return () => cancel();
     });
   }

@@ -4,7 +4,6 @@ import { Failure } from "../activity.js";
 
 export const TIMEOUT = "States.Timeout";
 export const INVALID_INPUT = "Quorate.Worker.InvalidInput";
-export const INVALID_OUTPUT = "Quorate.Worker.InvalidOutput";
 
 /** A step, or anything else that a workflow has awaited, has failed for good. Uncaught, it fails the workflow. */
 export class StepFailed extends Failure {

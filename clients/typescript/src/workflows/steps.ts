@@ -4,7 +4,14 @@
 // its effect behind. So an undo, a query and a resend wait for the attempts at their operation that this worker has.
 // An ordinary retry does not, or a timeout would be of no use against a function that hangs.
 
-import { type Activity, type ActivityReport, Failure, performActivity } from "../activity.js";
+import {
+  type Activity,
+  type ActivityReport,
+  Failure,
+  failureReport,
+  INVALID_OUTPUT,
+  performActivity,
+} from "../activity.js";
 import { unlessAborted } from "../clock.js";
 import type { Claim } from "../shift.js";
 import type { Functions } from "./app.js";
@@ -46,7 +53,13 @@ export class Steps {
     const attempt = performActivity(earlier.length ? callAfterEarlier : call, assignment, claim, warn);
     if (code.kind === "step") this.#running.set(attempt, operationId);
     try {
-      return await attempt;
+      const report = await attempt;
+      if (!("error" in report) || report.error !== INVALID_OUTPUT) return report;
+      // The step has had its effect, and another build may be able to write its result.
+      return failureReport(
+        "Quorate.Unknown",
+        `TypeError: the result of '${code.step}' cannot be written: ${report.cause}`,
+      );
     } finally {
       this.#running.delete(attempt);
     }

@@ -13,6 +13,8 @@ import { Runs } from "./runs.js";
 
 const REGISTER_EVERY_MS = 3000;
 const CONCURRENCY = 64;
+/** Decisions need room too, so the attempts of a step that hangs and times out must not fill the worker. */
+const ABANDON_AFTER_MS = 10_000;
 /** Refusals that end by themselves. */
 const PASSING = ["StateMachineDeleting", "ThrottlingException"];
 
@@ -47,6 +49,7 @@ export async function serve(nodes: Nodes, app: App, options: ServeOptions): Prom
 
 class BuildWorker implements Role<CodeAssignment, CodeReport> {
   wanted = { builds: [] as string[] };
+  readonly abandonAfterMs = ABANDON_AFTER_MS;
   readonly build: string;
   readonly #nodes: Nodes;
   readonly #app: App;

@@ -113,12 +113,13 @@ test("a result that cannot be written is tried again, and an undo that takes no 
   assert.equal(undone, 200_000);
 });
 
-test("a mock replaces a step, and one for a workflow of the app is refused", async () => {
+test("a mock replaces a step or a child of the app", async () => {
   const app = new App();
   const charge = app.step("charge", () => "real");
   const pay = app.workflow("pay", (ctx) => ctx.step(charge, 5));
   assert.equal(await (await Rehearsal.start(app, pay, undefined, { mocks: { charge: (n) => -n } })).result(), -5);
-  await assert.rejects(Rehearsal.start(app, pay, undefined, { mocks: { pay: () => 1 } }), /runs for real/);
+  const buy = app.workflow("buy", (ctx) => ctx.child(pay));
+  assert.equal(await (await Rehearsal.start(app, buy, undefined, { mocks: { pay: () => 1 } })).result(), 1);
 });
 
 test("an endless loop ends the rehearsal", { timeout: 30_000 }, async () => {

@@ -5,7 +5,7 @@ import type { LastReceipt } from "../../exchange.js";
 import type { App } from "../app.js";
 import { type Statement, wholeSeconds } from "../commands.js";
 import type { Arguments, Workflow } from "../definitions.js";
-import { ExecutionFailed, INVALID_INPUT, INVALID_OUTPUT } from "../failures.js";
+import { ExecutionFailed, INVALID_INPUT } from "../failures.js";
 import type { Description } from "../handle.js";
 import type { Received } from "../payloads.js";
 import type { CodeAssignment, CodeReport, Page } from "../protocol.js";
@@ -17,7 +17,7 @@ import { COMMIT, nameOf, REJECTED, type StandInOptions, StandIns, type Work, wit
 const ATTEMPTS_MAX = 20;
 const TASKS_MAX = 10_000;
 /** The errors with which a step is tried for ever, although waiting mends nothing in a test. */
-const BROKEN = ["Quorate.Unknown", INVALID_INPUT, INVALID_OUTPUT];
+const BROKEN = ["Quorate.Unknown", INVALID_INPUT];
 
 /**
  * What goes wrong at one step, commit or undo.
@@ -80,7 +80,7 @@ export class Rehearsal<Result = unknown> implements AsyncDisposable {
     this.#app = app;
     this.#tasksMax = options.tasksMax ?? TASKS_MAX;
     this.#runs = new Runs(withMocks(app, options), "test", readJournal, options.warn ?? console.warn);
-    this.#standIns = new StandIns(options);
+    this.#standIns = new StandIns(options, app.payloads);
   }
 
   /** It needs the program `quorate` on the `PATH`, or in `QUORATE_BINARY`. */
@@ -95,9 +95,10 @@ export class Rehearsal<Result = unknown> implements AsyncDisposable {
     value?: unknown,
     options: RehearsalOptions = {},
   ): Promise<Rehearsal> {
-    const mocked = Object.keys(options.mocks ?? {}).find((name) => app.workflows.has(name));
-    if (mocked) throw new TypeError(`'${mocked}' is a workflow of the app, which runs for real: mock its steps`);
-    const timeouts = [...app.workflows].map(([name, it]) => [name, wholeSeconds(it.options.timeoutMs) ?? null]);
+    const real = [...app.workflows].filter(
+      ([name]) => name === workflow.name || !Object.hasOwn(options.mocks ?? {}, name),
+    );
+    const timeouts = real.map(([name, it]) => [name, wholeSeconds(it.options.timeoutMs) ?? null]);
     const input = app.payloads.write(value);
     const start = { workflows: Object.fromEntries(timeouts), workflow: workflow.name, name: "test", input };
     const rehearsal = new Rehearsal(app, options);

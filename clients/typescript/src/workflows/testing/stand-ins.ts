@@ -5,6 +5,7 @@ import { Failure } from "../../activity.js";
 import { parsePayload, stringifyPayload } from "../../payload.js";
 import type { Functions } from "../app.js";
 import type { Branch, Row, Statement } from "../commands.js";
+import type { Payloads } from "../payloads.js";
 import type { CodeAssignment, CodeReport } from "../protocol.js";
 
 export const COMMIT = "quorate:commit";
@@ -28,7 +29,7 @@ export interface StandInOptions {
    * reject them. Default: each commit succeeds, and has no rows.
    */
   commit?: (statements: Statement[]) => unknown;
-  /** By the name of a step, of an activity, of a state machine, or of a resource such as `http:invoke`. Each gets the input. */
+  /** By the name of a step, of an activity, of a child, or of a resource such as `http:invoke`. Each gets the input. */
   mocks?: Record<string, (input: never) => unknown>;
 }
 
@@ -36,9 +37,11 @@ export class StandIns {
   /** The statements of each commit that has succeeded, also as an undo. */
   readonly commits: Statement[][] = [];
   readonly #options: StandInOptions;
+  readonly #payloads: Payloads;
 
-  constructor(options: StandInOptions) {
+  constructor(options: StandInOptions, payloads: Payloads) {
     this.#options = options;
+    this.#payloads = payloads;
   }
 
   async perform(work: Work): Promise<CodeReport> {
@@ -58,7 +61,7 @@ export class StandIns {
     if (!mock)
       throw new AssertionError({ message: `the workflow calls '${name}': give the test a stand-in in \`mocks\`` });
     if (work.resource !== CHILD) return mock(input as never);
-    return { Output: stringifyPayload(await mock(parsePayload((input as { Input: string }).Input) as never)) };
+    return { Output: stringifyPayload(await mock(this.#payloads.read((input as { Input: string }).Input) as never)) };
   }
 
   async #commit(branches: Branch[]): Promise<unknown> {
