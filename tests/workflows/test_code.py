@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import contextlib
 import json
 import os
 import sys
+import threading
+import time
 from decimal import Decimal
 
 import pytest
@@ -224,6 +227,126 @@ def test_asyncio_serves_and_a_codec_keeps_data_from_the_cluster(cluster, client)
     assert undone == [("secret", "SECRET")]
     stored = json.dumps([history(client, handle), client.request("GET", "/v1/executions/secretive:one/journal")]).lower()
     assert "secret" not in stored.replace("secretive", "")
+
+
+@contextlib.contextmanager
+def serving(app, client):
+    async def serve():
+        running = asyncio.ensure_future(app.serve(quorate.aio.Client(client._endpoints)))
+        await asyncio.to_thread(is_over.wait)
+        running.cancel()
+        await asyncio.wait([running])
+
+    is_over, thread = threading.Event(), threading.Thread(target=lambda: asyncio.run(serve()), daemon=True)
+    thread.start()
+    try:
+        until("it is registered", lambda: client.request("GET", f"/v1/workflows/{[*app.workflows][-1]}")[0] == 200)
+        yield
+    finally:
+        is_over.set()
+        thread.join(PATIENCE_S)
+
+
+@pytest.mark.parametrize("unknown", ["retry", "undo"])
+def test_an_undo_waits_for_the_attempt_that_still_runs(client, unknown):
+    app, has_begun, effects = quorate.App(build="one"), threading.Event(), []
+
+    @app.step
+    def reserve() -> None:
+        if not has_begun.is_set():
+            has_begun.set()
+            quorate.current_task().cancelled.wait(PATIENCE_S)
+            time.sleep(0.5)
+        effects.append("reserved")
+
+    @app.step
+    def release() -> None:
+        effects.append("released")
+
+    @app.workflow(name=f"overlap-{unknown}")
+    async def overlap(ctx):
+        await ctx.step(reserve, None, undo=release, unknown=unknown)
+
+    with serving(app, client):
+        handle = client.start(overlap)
+        assert has_begun.wait(PATIENCE_S)
+        handle.stop()
+        until("it has ended", lambda: handle.describe()["status"] == "ABORTED")
+    assert effects == ["reserved"] * (1 + (unknown == "retry")) + ["released"]
+
+
+def test_a_retry_does_not_wait_for_an_attempt_that_hangs(client):
+    app, attempts, is_over = quorate.App(build="one"), [], threading.Event()
+
+    @app.step(timeout=1)
+    def hangs_once() -> int:
+        attempts.append(1)
+        return len(attempts) if len(attempts) > 1 else int(is_over.wait(2 * PATIENCE_S))
+
+    @app.workflow
+    async def retried(ctx):
+        return await ctx.step(hangs_once)
+
+    with serving(app, client):
+        assert client.start(retried).result(PATIENCE_S) == 2
+        is_over.set()
+
+
+@pytest.mark.parametrize("how", ["loops", "sleeps"])
+def test_a_function_that_blocks_parks_and_says_where(client, monkeypatch, how):
+    monkeypatch.setattr("quorate.workflows.watchdog.LOOK_EVERY_S", 0.05)
+    app, calls, is_over = quorate.App(build="one"), [], threading.Event()
+
+    @app.step
+    def first() -> None:
+        calls.append(1)
+
+    @app.workflow(name=how)
+    async def blocks(ctx):
+        await ctx.step(first)
+        while not is_over.is_set():
+            if how == "sleeps":
+                is_over.wait(PATIENCE_S)
+
+    with serving(app, client):
+        handle = client.start(blocks)
+        try:
+            assert "in blocks" in parked(handle) and calls == [1]
+            with pytest.raises(TimeoutError, match="is parked.*blocks in the workflow"):
+                handle.result(0)
+        finally:
+            is_over.set()
+            handle.stop()
+
+
+def test_labels_at_the_end_take_effect_and_other_calls_are_told_of(client, caplog):
+    app = quorate.App(build="one")
+
+    @app.step
+    def forgotten() -> None: ...
+
+    @app.workflow
+    async def hasty(ctx, fails: bool) -> int:
+        ctx.step(forgotten)
+        ctx.label(outcome="paid")
+        if fails:
+            raise quorate.Failure("No")
+        return 1
+
+    with serving(app, client):
+        for fails, status in ((False, "SUCCEEDED"), (True, "FAILED")):
+            handle = client.start(hasty, fails)
+            with contextlib.suppress(quorate.ExecutionFailed):
+                handle.result(PATIENCE_S)
+            assert (handle.describe()["status"], handle.describe()["labels"]) == (status, {"outcome": "paid"})
+    assert caplog.text.count("are dropped: forgotten") == 1
+
+
+def test_a_worker_says_what_it_runs_and_that_it_drains(cluster, folder):
+    worker = start_worker(cluster, folder / "told.log", "-c", CHANGING, QUORATE_BUILD="told", WORKFLOW="telling")
+    until("it has begun", lambda: "the build told runs telling for 127." in (folder / "told.log").read_text())
+    os.kill(worker.pid, 15)
+    until("it drains", lambda: "takes no more tasks" in (folder / "told.log").read_text())
 
 
 class Builds:

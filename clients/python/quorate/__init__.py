@@ -22,7 +22,7 @@ from .workflows.failures import ExecutionFailed, StepFailed, TimedOut
 from .workflows.functions import Retry
 from .workflows.handle import Handle
 from .workflows.payloads import Codec
-from .workflows.runs import current_task
+from .workflows.steps import current_task
 
 __all__ = [
     "ANSWER_WITHIN_S",

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import json
 import os
 import shutil
@@ -16,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, cast
 
 from . import payload
 from .errors import Failure
-from .worker import Report, Task
+from .worker import Report, Task, log
 from .workflows.app import App, background_loop
 from .workflows.commands import Statement
 from .workflows.failures import end_of
@@ -24,22 +25,27 @@ from .workflows.functions import Duration, seconds, workflow_of
 from .workflows.payloads import parse
 from .workflows.run import Json
 from .workflows.runs import Runs
+from .workflows.steps import INVALID_INPUT, Steps
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-__all__ = ["Fault", "Rehearsal", "every_fault"]
+__all__ = ["Fault", "Rehearsal", "every_fault", "times_out"]
 
 R = TypeVar("R")
 #: Gets the statements of a commit, and does all or none. It may return the rows of each, and raises `Failure` to reject them.
 Commit = Callable[[list[Statement]], Any]
-#: Stand-ins by the name of an activity, of a state machine, or of a resource such as `http:invoke`. Each gets the input.
-Mocks = Mapping[str, Callable[[Any], Any]]
+#: Stand-ins by the name of a step, an activity, a child, or a resource such as `http:invoke`. Each gets the input, a step's what the step would.
+Mocks = Mapping[str, Callable[..., Any]]
 
 #: After so many attempts in a row that have raised, a step is taken to be broken.
 ATTEMPTS_MAX = 20
 #: A workflow with more tasks than this between two calls of the test is taken to be endless.
-TASKS_MAX = 1_000_000
+TASKS_MAX = 5_000
+
+
+def times_out(*_: object) -> None:
+    """A stand-in that never answers, so each attempt ends with its timeout or its heartbeat."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -52,9 +58,10 @@ class Fault:
     | `repeat` | the worker dies after the step, before it has reported. So the step runs again, with the same operation id |
     | `fail` | the step is not called, and fails for good |
     | `stop` | somebody stops the execution while the step runs, so nobody knows its outcome |
+    | `timeout` | the step is not called, and this attempt times out |
     """
 
-    kind: Literal["crash", "repeat", "fail", "stop"]
+    kind: Literal["crash", "repeat", "fail", "stop", "timeout"]
     #: The place among all that the rehearsal does, from 0 on, and the name of what is there.
     index: int
     name: str
@@ -75,9 +82,12 @@ class Rehearsal(Generic[R]):
         commit: Commit | None = None,
         mocks: Mocks | None = None,
         faults: tuple[Fault, ...] = (),
+        tasks_max: int = TASKS_MAX,
     ) -> None:
-        """Without `commit`, each commit succeeds and has no rows."""
+        """Without `commit`, each commit succeeds and has no rows. `tasks_max` limits the steps and decisions within one call."""
         self._workflow, self._commit, self._mocks = workflow_of(workflow), commit, mocks or {}
+        _check_mocks(app, self._workflow.name, self._mocks)
+        self._app, self._tasks_max = app, tasks_max
         #: What goes wrong.
         self.faults = faults
         #: The names of the steps, commits and undos, once for each attempt.
@@ -89,10 +99,13 @@ class Rehearsal(Generic[R]):
         self._rest: Json = {}
         with contextlib.ExitStack() as resources:
             self._engine = resources.enter_context(_engine())
-            self._runs = Runs(app.workflows, app.steps, app.payloads, "test", self._read_journal, resources.enter_context(background_loop()))
+            tell_once = functools.cache(log.warning)
+            steps = Steps(app.steps, "test", resources.enter_context(background_loop()), self._mocks, tell_once)
+            self._runs = Runs(app.workflows, steps, app.payloads, "test", self._read_journal)
             resources.callback(self._runs.clear)
-            timeouts = {name: None if it.timeout is None else max(1, round(seconds(it.timeout))) for name, it in app.workflows.items()}
-            start = {"workflows": timeouts, "workflow": self._workflow.name, "name": "test", "input": app.payloads.write(data)}
+            real = [it for it in app.workflows.values() if it.name not in self._mocks or it.name == self._workflow.name]
+            timeouts = {it.name: None if it.timeout is None else max(1, round(seconds(it.timeout))) for it in real}
+            start = {"workflows": timeouts, "workflow": self._workflow.name, "name": "test", "input": self._workflow.write_input(data)}
             self._time_ms: int = self._ask("start", start)["time"]
             self._resources = resources.pop_all()
 
@@ -134,7 +147,7 @@ class Rehearsal(Generic[R]):
         return cast("R", self._workflow.payloads.read(self._rest["output"], self._workflow.returns))
 
     def _go_on(self, until_ms: int | None) -> None:
-        for _ in range(TASKS_MAX):
+        for _ in range(self._tasks_max):
             answer = self._ask("next", {"until": until_ms})
             if "rest" in answer:
                 self._rest, self._time_ms = answer["rest"], answer["rest"]["time"]
@@ -143,7 +156,10 @@ class Rehearsal(Generic[R]):
             report = self._runs.perform(work, Task("")) if work.get("code", {}).get("kind") == "decision" else self._attempt(work)
             if report is not None:
                 report.on_receipt(self._ask("report", {"taskToken": work["taskToken"], **report.members})["receipt"])
-        raise AssertionError(f"the workflow has not come to rest after {TASKS_MAX} tasks")
+        raise AssertionError(
+            f"the workflow has not come to rest after {self._tasks_max} tasks, and its last calls were {self.calls[-5:]}. "
+            "If it polls for ever, let only some time pass, with `advance`. If it is that long, raise `tasks_max`"
+        )
 
     def _attempt(self, work: Json) -> Report | None:
         """None says that the worker has died."""
@@ -155,12 +171,16 @@ class Rehearsal(Generic[R]):
         self.calls.append(name)
         if kind == "fail":
             return Report({"error": "Quorate.Commit.Rejected" if name == "commit" else "Quorate.Test.Failed", "cause": "the test lets it fail"})
+        if kind == "timeout" or self._mocks.get(name) is times_out:
+            if kind == "stop":
+                self.stop()
+            return Report({"error": "States.Timeout", "cause": "the test lets it time out"}) if "resource" in work else None
         if kind in ("crash", "repeat"):
             self._runs.clear()
             if "resource" in work:  # the engine makes a call, and once
                 kind = None
         report = None if kind == "crash" else self._runs.perform(work, Task(work["operationId"])) if code else self._stand_in(name, work)
-        self._raised_count = self._raised_count + 1 if report and report.members.get("error") == "Quorate.Unknown" else 0
+        self._raised_count = self._raised_count + 1 if report and report.members.get("error") in ("Quorate.Unknown", INVALID_INPUT) else 0
         if report and self._raised_count >= ATTEMPTS_MAX:
             raise AssertionError(f"'{name}' has raised {ATTEMPTS_MAX} times in a row:\n{report.members['cause']}")
         if kind == "stop":
@@ -176,6 +196,9 @@ class Rehearsal(Generic[R]):
             if name not in self._mocks:
                 raise AssertionError(f"the workflow calls '{name}': give the test a stand-in, with `mocks={{'{name}': ...}}`")
             given = payload.loads(work["input"])
+            if work.get("resource") == "states:startExecution" and name in self._app.workflows:
+                child = self._app.workflows[name]
+                return Report({"output": json.dumps({"Output": child.write_result(self._mocks[name](*child.arguments(parse(given["Input"]))))})})
             if work.get("resource") == "states:startExecution":
                 return Report({"output": json.dumps({"Output": payload.dumps(self._mocks[name](payload.loads(given["Input"])))})})
             return Report({"output": payload.dumps(self._mocks[name](given))})
@@ -256,6 +279,20 @@ def every_fault(
             for failed in (rehearse(Fault("fail", index, name)), rehearse(Fault("stop", index, name))):
                 disturb(failed, sorted(failed._undos))
     return len(runs)
+
+
+def _check_mocks(app: App, workflow: str, mocks: Mocks) -> None:
+    """Any other name may be that of an activity or of a definition."""
+    functions = [*app.steps.values(), *app.workflows.values()]
+    names = {it.name for it in functions}
+    for name, mock in mocks.items():
+        if not isinstance(name, str) or not callable(mock):
+            raise TypeError(f"`mocks` has a function for each name, unlike {name!r}: {mock!r}")
+        if name in ("commit", "quorate:commit", workflow) and name not in app.steps:
+            raise ValueError(f"'{name}' cannot be in `mocks`: the workflow under test is real, and commits go to `commit=`")
+        for it in functions:
+            if name not in names and name == getattr(it.call, "__name__", None):
+                raise ValueError(f"'{name}' has the name '{it.name}', also in `mocks`")
 
 
 def _name_of_call(call: Json) -> str:

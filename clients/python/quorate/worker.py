@@ -51,7 +51,7 @@ TASKS_MAX, REPORTS_MAX = 64, 256
 OUTPUT_BYTES_MAX, ERROR_CHARS_MAX, CAUSE_CHARS_MAX, NAME_CHARS_MAX = 256 << 10, 256, 32_768, 80
 #: How often a worker looks whether the task of an async function was cancelled, in seconds.
 CANCEL_CHECK_S = 0.1
-#: A request takes no further report once it has so many bytes.
+#: A request has at most so many bytes of reports, or a single one.
 REQUEST_BYTES_MAX = 512 << 10
 
 log = logging.getLogger("quorate.worker")
@@ -237,14 +237,15 @@ class Worker:
         """The tasks of the next request, each with whether its report is its last, and with that report."""
         until = time.monotonic() + min(EARLY_MAX_S, self._heartbeat / 2)
         due = sorted((it for it in self._open.values() if it.due is not None and it.due <= until), key=lambda it: it.due or 0)
-        reports, size = [], 0
+        reports: list[tuple[_Open, bool, bytes]] = []
+        size = 0
         for it in due[:REPORTS_MAX]:
             report = json.dumps({"taskToken": it.token, **(it.result.members if it.result else {})}, ensure_ascii=False).encode(errors="replace")
+            size += len(report)
+            if reports and size > REQUEST_BYTES_MAX:
+                break
             reports.append((it, it.result is not None, report))
             it.due = None
-            size += len(report)
-            if size >= REQUEST_BYTES_MAX:
-                break
         return reports
 
     def _exchange(self, reports: list[tuple[_Open, bool, bytes]], tasks_max: int) -> None:
@@ -329,8 +330,13 @@ class Worker:
             threading.Thread(target=self._perform, args=[it], daemon=True).start()
 
     def _perform(self, it: _Open) -> None:
-        result = it.work(it.task)
+        self._finish(it, it.work(it.task))
+
+    def _finish(self, it: _Open, result: Report) -> None:
         with self._changed:
+            if it.result:  # the worker has given up waiting for it
+                result.on_receipt("gone")
+                return
             it.result = result
             if it.task.cancelled.is_set():
                 self._close(it, "gone")
@@ -353,22 +359,23 @@ def report_of(call: Callable[[], Any], task: Task, write: Callable[[Any], str]) 
         with span_below(task.trace_parent):
             value = call()
     except Failure as failure:
-        return _failure(failure.error, failure.cause)
+        return failure_report(failure.error, failure.cause)
     except BaseException:  # also `SystemExit`, which would end only this thread
         if not task.cancelled.is_set():
             log.exception("the task %s has failed", task.operation_id)
-        return _failure("Quorate.Unknown", traceback.format_exc()[-CAUSE_CHARS_MAX:])
+        return failure_report("Quorate.Unknown", traceback.format_exc()[-CAUSE_CHARS_MAX:])
     try:
         output = write(value)
         size = len(output.encode())
     except (TypeError, ValueError, RecursionError) as error:
-        return _failure("Quorate.Worker.InvalidOutput", error)
+        return failure_report("Quorate.Worker.InvalidOutput", error)
     if size > OUTPUT_BYTES_MAX:
-        return _failure("Quorate.Worker.InvalidOutput", f"The result has more than {OUTPUT_BYTES_MAX} bytes.")
+        return failure_report("Quorate.Worker.InvalidOutput", f"The result has more than {OUTPUT_BYTES_MAX} bytes.")
     return Report({"output": output})
 
 
-def _failure(error: object, cause: object) -> Report:
+def failure_report(error: object, cause: object) -> Report:
+    """Cuts both to what a node takes."""
     return Report({"error": str(error)[:ERROR_CHARS_MAX], "cause": str(cause)[:CAUSE_CHARS_MAX]})
 
 

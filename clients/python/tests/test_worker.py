@@ -1,4 +1,4 @@
-"""A worker whose node stands still."""
+"""A worker whose node stands still, and one with long reports."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from unittest import mock
 
 import quorate
 from nodes import Cluster, until
+from quorate.worker import Report, _Open
 
 #: Longer than any test, in seconds.
 NEVER_S = 3_600
@@ -40,6 +41,12 @@ class Workers(unittest.TestCase):
         until("the worker ends", lambda: not running.is_alive())
         self.assertEqual([report for report in cluster.reports if report != {"taskToken": "t"}], [{"taskToken": "t", "output": "7"}])
         self.assertEqual(silent.connections, 1)
+
+    def test_a_long_report_does_not_share_its_request(self) -> None:
+        worker = quorate.Worker(quorate.Client([]))
+        for due, size in enumerate((400_000, 1_400_000, 1)):
+            worker._open[str(due)] = _Open(str(due), quorate.Task(""), lambda _: Report({}), due, True, Report({"output": "x" * size}))
+        self.assertEqual([len(worker._take_due()) for _ in range(3)], [1, 1, 1])
 
     def test_a_function_without_a_name_needs_one_for_its_activity(self) -> None:
         with self.assertRaisesRegex(TypeError, "give the activity a name"):

@@ -9,6 +9,7 @@ from typing import Any, Literal, Union
 
 from .. import payload
 from .functions import Duration, Function, Retry, step_of, whole_seconds
+from .payloads import typed
 
 ATTEMPTS_MAX = 99_999_999
 SERVICE = "arn:aws:states:::"
@@ -20,6 +21,9 @@ State = dict[str, Any]
 #: What happens before a step is undone whose outcome is unknown. A step function is asked, and raises `Failure` if it had no effect.
 WhenUnknown = Union[Literal["retry", "undo", "park"], Callable[[Any], Any]]
 WHEN_UNKNOWN = {"retry": "RETRY", "undo": "UNDO_ANYWAY", "park": "PARK"}
+#: Where an undo finds the input and the result of a step, and of a child.
+OF_STEP = ("$operation.arguments", "$operation.result")
+OF_CHILD = ("States.StringToJson($.Input)", "States.StringToJson($operation.result.Output)")
 
 SLEEP = json.dumps({"Type": "Wait", "TimestampPath": "$"})
 LOCK = json.dumps({"Type": "Task", "Resource": SERVICE + "quorate:holdLock", "Lock.$": "$"})
@@ -56,14 +60,26 @@ def step_arn(home: str, function: Function) -> str:
     return f"{home}activity:{function.name}/step"
 
 
-def compensate(home: str, undo: Function, unknown: WhenUnknown) -> State:
-    """An undo is tried again after any error. If its attempts run out, the execution parks."""
+def compensate(home: str, undo: Function, unknown: WhenUnknown, sources: tuple[str, str] = OF_STEP) -> State:
+    """An undo is tried again after any error. If its attempts run out, the execution parks.
+
+    `sources` are the paths of the input and of the result. The engine keeps only those that the undo takes, since they share one limit.
+    """
     fields: State = {"Resource": step_arn(home, undo), "HeartbeatSeconds": whole_seconds(undo.heartbeat)}
+    taken = zip(("arguments.$", "result.$"), sources[: max(1, len(undo.parameters))])
+    fields["Parameters"] = {"id.$": "$operation.id", **dict(taken)}
     fields["Retry"] = retriers(undo.retry, ["States.ALL"])
     if undo.timeout is not None:
         fields["TimeoutSeconds"] = whole_seconds(undo.timeout)
     if callable(unknown):
         return {**fields, "Unknown": "QUERY_THEN_UNDO", "Query": {"Resource": step_arn(home, step_of(unknown))}}
+    if unknown not in WHEN_UNKNOWN:
+        raise ValueError(f"`unknown` is a step or one of {list(WHEN_UNKNOWN)}, unlike {unknown!r}")
+    if unknown != "retry" and len(undo.parameters) > 1:
+        try:
+            typed(None, undo.parameters[1])
+        except (TypeError, ValueError):
+            raise TypeError(f"with `unknown={unknown!r}`, '{undo.name}' may get None as the result: declare that with `| None`") from None
     return {**fields, "Unknown": WHEN_UNKNOWN[unknown]}
 
 

@@ -8,16 +8,18 @@ import datetime
 import json
 import random
 import uuid
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Any, NoReturn, TypeVar, Union, overload
 
 from .. import payload
+from ..worker import log
 from . import commands
 from .commands import SERVICE, State, Statement, WhenUnknown
-from .failures import StepFailed, end_of
+from .failures import TIMEOUT, StepFailed, end_of, failure_of
 from .functions import Duration, Function, Retry, seconds, step_of, whole_seconds, workflow_of
+from .hints import refuse_ambiguous
 from .payloads import PLAIN, parse, typed
-from .run import Restart, Run
+from .run import AskAgain, Restart, Run
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -30,8 +32,11 @@ class Context:
 
     def __init__(self, run: Run, workflow: Function, execution_arn: str) -> None:
         self._run = run
+        self._workflow = workflow
         self._payloads = workflow.payloads
         self._home, _, names = execution_arn.partition("execution:")
+        self._locks: set[tuple[str, object]] = set()
+        self._execution = names
         #: The name of the execution.
         self.name = names.partition(":")[2]
         #: Gives the same numbers in each replay. They are no secret.
@@ -75,10 +80,12 @@ class Context:
         the step has had its effect. Once a step with `pivot` has succeeded, nothing is undone.
         """
         function = step_of(step)
-        state = commands.step(self._home, function)
+        if any(it.default is it.empty and it.kind is it.POSITIONAL_OR_KEYWORD for it in function.signature[1:]):
+            raise TypeError(f"'{function.name}' would get one input, since only an undo gets two: put several into a dataclass")
+        state, returns = commands.step(self._home, function), function.returns
         if undo is not None:
             state["Compensate"] = commands.compensate(self._home, step_of(undo), unknown)
-        return self._ask(function.name, state, pivot, self._payloads.write(data), lambda text: self._payloads.read(text, function.returns), "step")
+        return self._ask(function.name, state, pivot, function.write_input(data), lambda text: self._payloads.read(text, returns), "step")
 
     def sleep(self, duration: Duration) -> asyncio.Future[None]:
         """Waits without a worker, as `asyncio.sleep` does here."""
@@ -90,17 +97,30 @@ class Context:
     @overload
     def signal(self, name: str, kind: type[T], *, timeout: Duration | None = None) -> asyncio.Future[T]: ...
 
+    @overload
+    def signal(self, name: str, kind: object, *, timeout: Duration | None = None) -> asyncio.Future[Any]: ...
+
     def signal(self, name: str, kind: Any = Any, *, timeout: Duration | None = None) -> asyncio.Future[Any]:
-        """The payload of the next signal with this name, which may have come before. Raises `TimedOut`."""
+        """The payload of the next signal with this name, which may have come before. Raises `TimedOut`.
+
+        A signal that does not fit `kind` is logged and dropped, since its sender is wrong and the workflow is not.
+        """
+        refuse_ambiguous(kind)
+        resource, began = SERVICE + "quorate:waitForSignal", self._run.loop.now
 
         def read(text: str) -> Any:
+            parsed = self._payloads.decode(parse(text))
             try:
-                return self._payloads.read(text, kind)
-            except (TypeError, ValueError) as error:  # the sender is wrong, and no later build could mend that
-                raise StepFailed("Quorate.Worker.InvalidInput", f"The signal '{name}' does not fit: {error}") from None
+                return typed(parsed, kind)
+            except (TypeError, ValueError) as error:
+                if not self.is_replaying:
+                    log.warning("%s drops a signal '%s' that does not fit: %s", self._execution, name, error)
+            left = None if timeout is None else began + seconds(timeout) - self._run.loop.now
+            if left is not None and left <= 0:
+                raise failure_of(TIMEOUT, None)
+            raise AskAgain(json.dumps(commands.task(resource, left)))
 
-        state = commands.task(SERVICE + "quorate:waitForSignal", timeout)
-        return self._ask(f"signal {name:.57}", state, False, json.dumps({"Name": name}), read)
+        return self._ask(f"signal {name:.57}", commands.task(resource, timeout), False, json.dumps({"Name": name}), read, "signal")
 
     @staticmethod
     def sql(database: str, sql: str, *parameters: Any, rows: int | None = None) -> Statement:
@@ -134,12 +154,12 @@ class Context:
         machine, payloads, returns = (function.name, function.payloads, function.returns) if function else (workflow, PLAIN, Any)
         state = commands.task(SERVICE + "states:startExecution.sync")
         if undo is not None:
-            taken = {"id.$": "$operation.id", "arguments.$": "States.StringToJson($.Input)"}
-            taken["result.$"] = "States.StringToJson($operation.result.Output)"
-            state["Compensate"] = {**commands.compensate(self._home, step_of(undo), "retry"), "Parameters": taken}
-        start = {"StateMachineArn": f"{self._home}stateMachine:{machine}", "Input": payloads.write(data), "Name": name}
-        ended = self._ask(f"child {machine:.58}", state, False, json.dumps(start), lambda text: payloads.read(parse(text)["Output"], returns))
-        return self._run.loop.create_task(_result_of_child(ended))
+            state["Compensate"] = commands.compensate(self._home, step_of(undo), "retry", commands.OF_CHILD)
+        text = function.write_input(data) if function else payload.dumps(data)
+        start = json.dumps({"StateMachineArn": f"{self._home}stateMachine:{machine}", "Input": text, "Name": name})
+        command = self._run.ask(f"child {machine:.58}", json.dumps(state), start, lambda text: payloads.read(parse(text)["Output"], returns))
+        command.read_failure = _failure_of_child
+        return command.future
 
     def activity(
         self, name: str, data: Any, /, *, timeout: Duration | None = None, heartbeat: Duration = 10, retry: Retry | None = None
@@ -157,10 +177,15 @@ class Context:
     @contextlib.asynccontextmanager
     async def lock(self, name: str) -> AsyncIterator[int]:
         """Holds a lock of the cluster within `async with`, which gives its fence. No crash loses it."""
+        holder = (name, asyncio.current_task())
+        if holder in self._locks:
+            raise RuntimeError(f"the workflow holds the lock '{name}' already, and would wait for itself")
+        self._locks.add(holder)
         command = self._run.ask(f"lock {name:.59}", commands.LOCK, json.dumps(name), kind="lock")
         try:
             yield typed((await command.future)["Fence"], int)
         finally:
+            self._locks.remove(holder)
             self._run.cancel(command)
 
     async def race(self, *rivals: Awaitable[T]) -> T:
@@ -173,30 +198,31 @@ class Context:
             for future in futures:
                 future.cancel()
 
+    def as_completed(self, work: Iterable[Awaitable[T]]) -> Iterator[Awaitable[T]]:
+        """Like `asyncio.as_completed`, but it starts coroutines in the order in which they are given."""
+        return iter(asyncio.as_completed([asyncio.ensure_future(it) for it in work]))
+
     def show(self, state: Any) -> None:
         """Lets handles and the console read this as the state of the workflow, also while no worker runs. It may have 64 KiB."""
         self._run.shown = self._payloads.write(state)
 
     def label(self, **labels: str | float | bool | None) -> asyncio.Future[Any]:
-        """Sets labels by which people find the execution. None removes one."""
-        return self._ask("label", {"Type": "Pass", "Labels": labels}, False, "null", payload.loads)
+        """Sets labels by which people find the execution. None removes one. It need not be awaited."""
+        return self._ask("label", {"Type": "Pass", "Labels": labels}, False, "null", payload.loads, "label")
 
     def restart(self, data: Any = None, /) -> NoReturn:
         """Begins the function anew with this input, with the newest build and an empty journal. Nothing before it is undone any more."""
-        raise Restart(self._payloads.write(data))
+        raise Restart(self._workflow.write_input(data))
 
     def _ask(self, name: str, state: State, is_pivot: bool, data: str, read: Callable[[str], Any], kind: str = "") -> asyncio.Future[Any]:
         return self._run.ask(name, json.dumps({**state, "Pivot": True} if is_pivot else state), data, read, kind).future
 
 
-async def _result_of_child(ended: Awaitable[Any]) -> Any:
+def _failure_of_child(error: str | None, cause: str | None) -> StepFailed:
+    if error != "States.TaskFailed":
+        return failure_of(error, cause)
     try:
-        return await ended
-    except StepFailed as failure:
-        if failure.error != "States.TaskFailed":
-            raise
-        try:
-            described = json.loads(failure.cause)
-        except ValueError:  # the description was too long for a cause
-            raise end_of("FAILED", failure.error, failure.cause) from None
-        raise end_of(described["Status"], described.get("Error"), described.get("Cause")) from None
+        described = json.loads(cause or "")
+    except ValueError:  # the description was too long for a cause
+        return end_of("FAILED", error, cause)
+    return end_of(described["Status"], described.get("Error"), described.get("Cause"))

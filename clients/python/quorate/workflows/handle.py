@@ -33,6 +33,7 @@ class Handle(Generic[R_co]):
         function = None if isinstance(workflow, str) else workflow_of(workflow)
         self._client = client
         self._payloads = function.payloads if function else PLAIN
+        self._write_input = function.write_input if function else PLAIN.write
         self._returns: Any = function.returns if function else Any
         self.workflow = function.name if function else str(workflow)
         self.name = name
@@ -58,7 +59,8 @@ class Handle(Generic[R_co]):
         if described["status"] != "RUNNING":
             raise end_of(described["status"], described.get("error"), described.get("cause"))
         if until is not None and time.monotonic() >= until:
-            raise TimeoutError(f"{self.workflow}:{self.name} has not ended")
+            reason = (described.get("compensation") or {}).get("reason")
+            raise TimeoutError(f"{self.workflow}:{self.name} " + (f"is parked. {reason}" if reason else "has not ended"))
         return None
 
     def signal(self, name: str, data: Any = None, *, id: str | None = None) -> None:
@@ -85,7 +87,7 @@ class Handle(Generic[R_co]):
         return dict(self._ask("GET", self._path, None))
 
     def _start(self, data: Any, labels: Mapping[str, str] | None, priority: int) -> None:
-        text = self._payloads.write(data)
+        text = self._write_input(data)
         body = {"name": self.name, "input": text, "labels": dict(labels or {}), "priority": priority}
         try:
             self._ask("POST", f"/v1/workflows/{urllib.parse.quote(self.workflow, safe='')}/executions", body)

@@ -41,6 +41,10 @@ class Restart(BaseException):
     """Ends a run, and begins the next one with this input."""
 
 
+class AskAgain(Exception):
+    """An output is of no use. Its command is sent again, with this state."""
+
+
 @dataclasses.dataclass(eq=False)
 class Command:
     """What the function has asked for."""
@@ -52,7 +56,10 @@ class Command:
     #: Makes the result of the output.
     read: Callable[[str], Any]
     #: `step` if a worker of the build does it. A `lock` stays open after its outcome, and the input of a `timer` may change.
+    #: A `label` is sent even if the function ends, and nobody misses a `signal` that was not awaited.
     kind: str = ""
+    #: Makes the exception of an error and its cause.
+    read_failure: Callable[[str | None, str | None], Exception] = failure_of
     number: int | None = None
 
 
@@ -67,6 +74,8 @@ class Run:
         self.is_replaying = False
         #: What the function has shown since the last decision, as JSON.
         self.shown: str | None = None
+        #: The names of the commands with an effect that were unsent or open when the function returned.
+        self.dropped: list[str] = []
         self._payloads = payloads
         self._main: asyncio.Task[str]
         self._unsent: collections.OrderedDict[Command, None] = collections.OrderedDict()
@@ -110,7 +119,11 @@ class Run:
         if self.shown is not None:
             decision["state"] = self.shown
         if self._main.done():
-            return {**decision, "end": self._end(newest_build)}
+            end = self._end(newest_build)
+            unfinished = [] if "failure" in end else [*self._open.values(), *self._unsent]
+            self.dropped = [it.name for it in unfinished if it.kind in ("", "step")]
+            if not self._keep_only_labels():
+                return {**decision, "end": end}
         decision["cancels"], decision["commands"], size = self._cancels, [], 0
         while self._unsent and len(self._open) < OPEN_MAX and size < COMMAND_BYTES_MAX:
             command = self._send_next()
@@ -124,7 +137,7 @@ class Run:
         """Takes the next decision of the journal. Raises `Differs`, or what the function has raised."""
         self.is_replaying = True
         taken = self._advance(entry["time"], entry["outcomes"])
-        if self._main.done():
+        if self._main.done() and not self._keep_only_labels():
             raise self._differs(self._describe(entry["commands"][0]) if entry["commands"] else "goes on", self._describe_end())
         for asked in entry["commands"]:
             if not self._unsent:
@@ -148,7 +161,20 @@ class Run:
             for task in list(self.loop.tasks):
                 task.cancel()
             with contextlib.suppress(SystemExit, KeyboardInterrupt):
-                self.loop.settle()
+                try:
+                    self.loop.settle()
+                except RuntimeError:  # it spins
+                    break
+
+    def _keep_only_labels(self) -> bool:
+        """A decision with an end has no commands, so labels that are unsent at the end get a decision before it. Returns whether there are any."""
+        self._unsent = collections.OrderedDict.fromkeys(it for it in self._unsent if it.kind == "label")
+        if len(self._open) + len(self._cancels) + len(self._unsent) <= OPEN_MAX:
+            self._cancels = []  # they are left to the end, so that a failure keeps its locks during the undos
+        else:
+            for command in list(self._open.values()):
+                self.cancel(command)
+        return bool(self._unsent)
 
     def _advance(self, time_ms: int, outcomes: list[Json]) -> list[int]:
         """Returns the commands whose outcomes the function has taken."""
@@ -164,8 +190,11 @@ class Run:
             taken.append(outcome["command"])
             try:
                 if "output" not in outcome:
-                    raise failure_of(outcome.get("error"), outcome.get("cause"))
+                    raise command.read_failure(outcome.get("error"), outcome.get("cause"))
                 command.future.set_result(command.read(outcome["output"]))
+            except AskAgain as again:
+                command.state, command.number = again.args[0], None
+                self._unsent[command] = None
             except Exception as error:  # noqa: BLE001 (the function gets it)
                 command.future.set_exception(error)
             self.loop.settle()

@@ -6,24 +6,24 @@ the run is dropped, and the next decision task replays the journal. A run that i
 
 from __future__ import annotations
 
-import asyncio
 import collections
+import contextlib
 import contextvars
 import dataclasses
-import inspect
 import json
 import threading
 import time
-import traceback
 from collections.abc import Callable
-from typing import Any
 
 from ..errors import Failure
-from ..worker import CAUSE_CHARS_MAX, Report, Task, call_in_loop, log, report_of
+from ..worker import CAUSE_CHARS_MAX, Report, Task, log
 from .context import Context
+from .failures import explain
 from .functions import Function
 from .payloads import Payloads, parse
 from .run import Differs, Json, Run
+from .steps import INVALID_INPUT, Steps, execution_name
+from .watchdog import Blocked, Watchdog
 
 #: How many runs stay in memory.
 RUNS_MAX = 2000
@@ -31,20 +31,11 @@ RUNS_MAX = 2000
 DECISION_BYTES_MAX = 700 << 10
 #: How long a step's result waits for the receipt of the decision before it, in seconds.
 TURN_WAIT_S = 0.5
-INVALID_INPUT = "Quorate.Worker.InvalidInput"
 
 #: Returns a page of an execution's journal from this decision on, or None if the task is over.
 ReadJournal = Callable[[str, int, Task], "Json | None"]
-
-_task: contextvars.ContextVar[Task] = contextvars.ContextVar("task")
-
-
-def current_task() -> Task:
-    """The attempt of the step that calls this. Give its `operation_id` to whatever the step changes."""
-    try:
-        return _task.get()
-    except LookupError:
-        raise RuntimeError("only a step that a worker has called has a task") from None
+#: Reports on a task whose thread does not return.
+ReportEarly = Callable[[Report], None]
 
 
 class Overtaken(Exception):
@@ -70,25 +61,24 @@ class Runs:
     """Any number of threads may call `perform`."""
 
     workflows: dict[str, Function]
-    steps: dict[str, Function]
+    steps: Steps
     payloads: Payloads
     build: str
     read_journal: ReadJournal
-    #: Where async steps run.
-    loop: asyncio.AbstractEventLoop
+    watchdog: Watchdog = dataclasses.field(default_factory=Watchdog)
     #: The current build of each workflow, as far as it is known.
     newest_builds: dict[str, str] = dataclasses.field(default_factory=dict)
     _slots: collections.OrderedDict[str, Slot] = dataclasses.field(default_factory=collections.OrderedDict)
     _guard: threading.Lock = dataclasses.field(default_factory=threading.Lock)
 
-    def perform(self, claimed: Json, task: Task) -> Report:
+    def perform(self, claimed: Json, task: Task, report_early: ReportEarly = lambda _: None) -> Report:
         """Does a task as the cluster has sent it."""
         code, begun = claimed["code"], time.monotonic()
         if code["kind"] == "decision":
-            return self._decide(code, json.loads(claimed["input"]), task, begun)
-        report = report_of(lambda: self._call(code, claimed["input"], task), task, self._writer(code["kind"]))
+            return self._decide(code, json.loads(claimed["input"]), task, begun, report_early)
+        report = self.steps.perform(code, claimed["input"], task)
         if "command" in code and "output" in report.members:
-            return self._go_on(code, report, begun)
+            return self._go_on(code, report, begun, report_early)
         return report
 
     def clear(self) -> None:
@@ -96,71 +86,67 @@ class Runs:
         while self._slots:
             self._slots.popitem()[1].drop()
 
-    def _call(self, code: Json, text: str, task: Task) -> Any:
-        if code["step"] not in self.steps:
-            raise LookupError(f"the build {self.build} has no step '{code['step']}'")
-        step, given = self.steps[code["step"]], parse(text)
-        if code["kind"] == "step":
-            data = [given]
-        else:
-            data, task = [given["arguments"], given.get("result")], dataclasses.replace(task, step_id=given["id"])
-        try:
-            arguments = step.arguments(*data)
-        except (TypeError, ValueError) as error:
-            raise Failure(INVALID_INPUT, f"The input of '{step.name}' does not fit: {error}") from None
-        _task.set(task)
-        try:
-            result = call_in_loop(lambda: step.call(*arguments), task, self.loop) if inspect.iscoroutinefunction(step.call) else step.call(*arguments)
-        except Failure:
-            if code["kind"] == "query":
-                return None
-            raise
-        return [result] if code["kind"] == "query" else result
-
-    def _writer(self, kind: str) -> Callable[[Any], str]:
-        if kind == "query":
-            return lambda found: f'{{"Done":true,"Result":{self.payloads.write(found[0])}}}' if found else '{"Done":false}'
-        return self.payloads.write
-
-    def _go_on(self, code: Json, result: Report, begun: float) -> Report:
+    def _go_on(self, code: Json, result: Report, begun: float, report_early: ReportEarly) -> Report:
         """Gives a result to the function if it is in memory, so that its next commands share the commit."""
         slot = self._slot(code["run"])
         if not slot.turn.acquire(timeout=TURN_WAIT_S):
             return result
         if slot.run is not None and slot.run.waits_only_for_step(code["command"]):
             try:
-                decided = self._decision(slot, slot.run, code, [{"command": code["command"], "output": result.members["output"]}], begun)
-                return Report({**result.members, **decided.members}, decided.on_receipt)
+                with self._watched(slot, code, lambda _: report_early(result)):
+                    decided = self._decision(slot, slot.run, code, [{"command": code["command"], "output": result.members["output"]}], begun)
+                if len(result.members["output"].encode()) + len(decided.members["decision"].encode()) <= DECISION_BYTES_MAX:
+                    return Report({**result.members, **decided.members}, decided.on_receipt)
+                slot.drop()  # together they could be too long for a request
             except BaseException:  # noqa: BLE001 (the decision task raises it again, and parks)
                 slot.drop()
         slot.turn.release()
         return result
 
-    def _decide(self, code: Json, question: Json, task: Task, begun: float) -> Report:
+    def _decide(self, code: Json, question: Json, task: Task, begun: float, report_early: ReportEarly) -> Report:
+        def give_up(stack: str) -> None:
+            report_early(self._park(code, f"blocks in the workflow, which must leave waits and long work to steps. It stands at\n{stack}"))
+
         slot = self._slot(code["run"])
-        slot.turn.acquire()
+        while not slot.turn.acquire(timeout=TURN_WAIT_S):
+            slot = self._slot(code["run"])  # a function that blocks keeps its turn, and loses its slot
         try:
-            return self._decision(slot, self._up_to_date(slot, code, question, task), code, question["outcomes"], begun)
+            with self._watched(slot, code, give_up):
+                return self._decision(slot, self._up_to_date(slot, code, question, task), code, question["outcomes"], begun)
         except Overtaken:
-            members = {"output": "null"}  # no decision task takes a result, so this only ends it here
+            report = Report({"output": "null"})  # no decision task takes a result, so this only ends it here
+        except Blocked:
+            slot.drop()
+            report = Report({})  # `give_up` has reported
         except BaseException as error:  # noqa: BLE001 (it parks the execution)
             slot.drop()
-            members = {"error": "Quorate.Parked", "cause": self._reason(error)[:CAUSE_CHARS_MAX]}
-            log.error("%s is parked. %s", code["execution"], members["cause"])
+            report = self._park(code, f"differs from the journal. {error}" if isinstance(error, Differs) else f"has raised {explain(error)}")
         slot.turn.release()
-        return Report(members)
+        return report
 
-    def _reason(self, error: BaseException) -> str:
-        if isinstance(error, Differs):
-            return f"The build {self.build} differs from the journal. {error} Redrive it with a build that fits."
-        frames = [frame for frame in traceback.extract_tb(error.__traceback__) if not frame.filename.startswith(__file__.rpartition("runs")[0])]
-        words, places = "".join(traceback.format_exception_only(type(error), error)).strip(), "".join(traceback.format_list(frames[-10:]))
-        return f"The build {self.build} has raised {words:.1000}. Redrive it with a build that mends that.\n{places}"
+    def _watched(self, slot: Slot, code: Json, give_up: Callable[[str], None]) -> contextlib.AbstractContextManager[None]:
+        def activity() -> int | None:
+            run = slot.run
+            return None if run is None else run.loop.settling
+
+        def abandon(stack: str) -> None:
+            with self._guard:
+                self._slots.pop(code["run"], None)
+            give_up(stack)
+
+        return self.watchdog.watch(activity, abandon)
+
+    def _park(self, code: Json, flaw: str) -> Report:
+        cause = f"The build {self.build} {flaw}\nRedrive it with a build that mends that."[:CAUSE_CHARS_MAX]
+        log.error("%s is parked. %s", execution_name(code), cause)
+        return Report({"error": "Quorate.Parked", "cause": cause})
 
     def _decision(self, slot: Slot, run: Run, code: Json, outcomes: list[Json], begun: float) -> Report:
         """The slot's turn ends with the receipt."""
         now_ms = code["time"] + round((time.monotonic() - begun) * 1000)
         decision = run.decide(now_ms, outcomes, self.build, self.newest_builds.get(_workflow_name(code), self.build))
+        if run.dropped:
+            log.warning("%s has ended without awaiting these calls, which are dropped: %.500s", execution_name(code), ", ".join(run.dropped))
         text = json.dumps(decision, ensure_ascii=False, separators=(",", ":"))
         if len(text.encode()) > DECISION_BYTES_MAX:
             raise ValueError(f"the workflow sends more than {DECISION_BYTES_MAX} bytes at once")
@@ -197,12 +183,14 @@ class Runs:
         workflow, run = self.workflows[_workflow_name(code)], Run(code["run"], self.payloads)
 
         async def main() -> str:
-            _ = workflow.parameters  # a flaw in its annotations is the code's, and parks
+            _ = workflow.hints  # a flaw in its annotations is the code's, and parks
             try:
                 arguments = workflow.arguments(parse(text))
             except (TypeError, ValueError) as error:
+                if not run.is_replaying:
+                    log.warning("%s fails, since its input does not fit: %s", execution_name(code), error)
                 raise Failure(INVALID_INPUT, f"The input of '{workflow.name}' does not fit: {error}") from None
-            return self.payloads.write(await workflow.call(Context(run, workflow, code["execution"]), *arguments))
+            return workflow.write_result(await workflow.call(Context(run, workflow, code["execution"]), *arguments))
 
         contextvars.Context().run(run.begin, main())
         return run

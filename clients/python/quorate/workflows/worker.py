@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import functools
 import json
+import sys
 import threading
 import urllib.parse
 from collections.abc import Callable
@@ -17,6 +17,7 @@ from .functions import Function, whole_seconds
 from .payloads import Payloads
 from .run import Json
 from .runs import Runs
+from .steps import Steps
 
 #: How often a build is registered, in seconds.
 REGISTER_EVERY_S = 3.0
@@ -36,13 +37,23 @@ class BuildWorker(Worker):
     ) -> None:
         """`functions` are the workflows and the steps, and `loop` is where async steps run."""
         super().__init__(client, concurrency=concurrency)
-        self._runs = Runs(*functions, payloads, build, self._read_journal, loop)
+        self._runs = Runs(functions[0], Steps(functions[1], build, loop), payloads, build, self._read_journal)
         #: The builds that it serves, of each workflow that is registered.
         self._served: dict[str, list[str]] = {}
         self._stopped = threading.Event()
         self._trouble = ""
 
+    def run(self) -> None:
+        has_ended = threading.Event()
+        threading.Thread(target=self._runs.watchdog.run, args=[has_ended], daemon=True).start()
+        try:
+            super().run()
+        finally:
+            has_ended.set()
+
     def stop(self) -> None:
+        if not self._stopped.is_set():
+            _announce(f"the worker takes no more tasks, and finishes those that it has ({len(self._open)}). A further signal ends it at once")
         self._stopped.set()
         super().stop()
 
@@ -51,7 +62,8 @@ class BuildWorker(Worker):
             raise ValueError("give the app a workflow")
         while not self._register() and not self._stopped.wait(OUTAGE_PAUSE_S):
             pass
-        log.info("the build %s runs %s", self._runs.build, ", ".join(self._served))
+        if not self._stopped.is_set():
+            _announce(f"the build {self._runs.build} runs {', '.join(self._served)} for {', '.join(self._client._endpoints)}")
         threading.Thread(target=self._keep_registered, daemon=True).start()
 
     def _keep_registered(self) -> None:
@@ -91,7 +103,7 @@ class BuildWorker(Worker):
         return {"builds": [f"{name}/{build}" for name, builds in self._served.items() for build in builds]}
 
     def _work_for(self, claimed: dict[str, Any], queues: dict[str, list[str]]) -> Callable[[Task], Report]:
-        return functools.partial(self._runs.perform, claimed)
+        return lambda task: self._runs.perform(claimed, task, lambda report: self._finish(self._open[claimed["taskToken"]], report))
 
     def _read_journal(self, execution: str, first: int, task: Task) -> Json | None:
         while not task.cancelled.is_set():
@@ -107,3 +119,11 @@ class BuildWorker(Worker):
                 raise error_of(status, answer)
             task.cancelled.wait(OUTAGE_PAUSE_S)
         return None
+
+
+def _announce(news: str) -> None:
+    """Python shows only warnings until a program sets up logging."""
+    if log.hasHandlers():
+        log.info("%s", news)
+    else:
+        print(f"quorate: {news}", file=sys.stderr, flush=True)
