@@ -55,8 +55,9 @@ impl Api {
         let current = builds.iter().rfind(is_here).unwrap_or(own);
         let mut adopted = Vec::new();
         if current.name == name {
-            // Otherwise two users, or two workers with other settings, would change the definition by turns.
+            // The author is left out, or the workers of two users would change the definition by turns.
             if build_in(&source.definition).as_deref() != Some(name)
+                || timeout_in(&source.definition) != request.number("timeoutSeconds")
                 || source.settings.author.is_none() && caller.user().is_some()
             {
                 let members = json!({"stateMachineArn": machine.text, "definition": definition});
@@ -198,6 +199,10 @@ fn definition_of(request: &Request) -> String {
 /// The build in a definition that is code.
 fn build_in(definition: &str) -> Option<String> {
     Some(serde_json::from_str::<Value>(definition).ok()?["Code"]["Build"].as_str()?.to_owned())
+}
+
+fn timeout_in(definition: &str) -> Option<u64> {
+    serde_json::from_str::<Value>(definition).ok()?["TimeoutSeconds"].as_u64()
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use quorate_states_language::json::without_nulls;
 use serde_json::{Value, json};
 
 use crate::arn::Arn;
+use crate::catalog::ATTEMPTS_MAX;
 use crate::exception::Exception;
 use crate::page::Page;
 use crate::shape::Request;
@@ -171,20 +172,34 @@ impl Api {
     }
 
     pub(crate) async fn get_history(&self, request: &Request) -> Answer {
+        for _ in 0..ATTEMPTS_MAX {
+            if let Some(page) = self.history_page(request).await? {
+                return Ok(page);
+            }
+        }
+        Err(Exception::contended())
+    }
+
+    /// `None` if its events were removed just now: the execution has expired, or its code has begun anew.
+    async fn history_page(&self, request: &Request) -> Result<Option<String>, Exception> {
         let is_reverse = request.is_true("reverseOrder");
         let (arn, record) = self.execution(request).await?;
         let page = Page::new(request, &format!("history/{is_reverse}/{}", arn.text))?;
         let (first, last) = (record.execution.first_event(), record.execution.event_count());
         let from = page.number()?.unwrap_or(if is_reverse { last } else { first });
-        if !(first..=last).contains(&from) {
+        if !(1..=last).contains(&from) {
             return Err(Exception::invalid_token());
         }
+        if is_reverse && from < first {
+            return Ok(Some(r#"{"events":[]}"#.to_owned()));
+        }
+        let from = from.max(first);
         let remaining = if is_reverse { from - first + 1 } else { last - from + 1 };
         let mut events =
             self.herd.records.history(&record, from, is_reverse, remaining.min(page.size as u64) as usize).await?;
         let count = events.len() as u64;
         if count == 0 {
-            return Err(Exception::no_execution(arn.text)); // its time was up just now
+            return Ok(None);
         }
         if request.get("includeExecutionData").is_some_and(|is_wanted| *is_wanted == false) {
             for event in &mut events {
@@ -193,7 +208,7 @@ impl Api {
         }
         let next = (count < remaining).then(|| if is_reverse { from - count } else { from + count });
         let token = next.map(|next| format!(r#","nextToken":"{}""#, page.token(&next.to_string()))).unwrap_or_default();
-        Ok(format!(r#"{{"events":[{}]{token}}}"#, events.join(",")))
+        Ok(Some(format!(r#"{{"events":[{}]{token}}}"#, events.join(","))))
     }
 
     pub(crate) async fn list_operations(&self, request: &Request) -> Answer {

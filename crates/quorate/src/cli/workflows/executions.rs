@@ -10,7 +10,7 @@ use quorate_command_line::{Consent, Line, Output, aside, facts};
 use quorate_states_language::execution::SKIP;
 use serde_json::{Value, json};
 
-use super::history::{Reader, is_parked};
+use super::history::{Reader, is_parked, last_error};
 use super::service::{Call, CallError, Service};
 use super::{
     Type, arn, date, document, label, labels, map_runs, read_input, read_json, short, table, unique_name, word,
@@ -258,6 +258,7 @@ pub(super) async fn show(service: &Service, arn: &str) -> anyhow::Result<()> {
                 .unwrap_or_default(),
         ),
         ("failing", failing["error"].as_str().map(attempts).unwrap_or_default()),
+        ("last error", if execution["status"] == "RUNNING" { last_error(service, arn).await } else { String::new() }),
         ("waits for", children(compensation)),
         ("parked", word(&compensation["reason"])),
         ("started", date(&execution["startDate"])),

@@ -17,6 +17,8 @@ use super::service::{Call, CallError, Service};
 use super::{date, short, word};
 
 const PAGE_EVENTS: usize = 200;
+/// How many events reach back from any stage of an attempt to the failure of the attempt before it.
+const RETRY_EVENTS: usize = 5;
 /// The pauses between two looks at an execution without new events.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
 /// How much of an event's data a line has.
@@ -150,4 +152,16 @@ pub(super) async fn marks(
     let active = [&before, &after].into_iter().filter_map(|execution| execution["activeStates"].as_array()).flatten();
     let active: Vec<_> = active.filter_map(Value::as_str).map(str::to_owned).collect();
     Ok(replay.finish(Some(&active)).marks())
+}
+
+/// The failure of the last attempt, unless a state has begun or ended since.
+pub(super) async fn last_error(service: &Service, arn: &str) -> String {
+    let request =
+        json!({"executionArn": arn, "maxResults": RETRY_EVENTS, "reverseOrder": true, "includeExecutionData": false});
+    let page = service.call("GetExecutionHistory", request).await.unwrap_or_default();
+    let is_of_task = |event: &&Value| event["type"].as_str().is_some_and(|kind| !kind.contains("State"));
+    let events = page["events"].as_array().into_iter().flatten().take_while(is_of_task);
+    let Some(failure) = events.map(details).find(|details| details["error"].is_string()) else { return String::new() };
+    let cause = failure["cause"].as_str().and_then(|cause| cause.lines().next()).unwrap_or_default();
+    word(&format!("{} {cause:.DETAIL_CHARACTERS_MAX$}", word(&failure["error"])).trim_end().into())
 }

@@ -32,6 +32,10 @@ impl Run<'_, '_> {
         let (state, fault) = (self.state(id), self.complete(id, fault));
         if fault.is(RUNTIME) {
             self.end_state_span(id, Some(RUNTIME));
+            if self.execution.branch(id).parent.is_some_and(|parent| self.execution.decides(parent)) {
+                self.halt(id, Aborts::Told);
+                return self.on_command_failed(id, fault);
+            }
             return self.end(Status::Failed, fault, self.execution.branch(id).previous);
         }
         self.halt_children(id, Aborts::Told);
@@ -62,7 +66,7 @@ impl Run<'_, '_> {
         self.halt(id, Aborts::Untold);
         let branch = self.execution.branch(id);
         match branch.parent {
-            Some(parent) if !fault.is(RUNTIME) && self.execution.decides(parent) => self.on_command_failed(id, fault),
+            Some(parent) if self.execution.decides(parent) => self.on_command_failed(id, fault),
             Some(parent) if !fault.is(RUNTIME) => self.on_child_failed(parent, id, fault),
             _ => self.end(Status::Failed, fault, branch.previous),
         }

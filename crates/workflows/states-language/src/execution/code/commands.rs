@@ -22,7 +22,7 @@ use super::{COMMANDS_MAX, Code, Command, Decision, Outcome};
 use crate::definition::Kind;
 use crate::execution::branch::{Branch, BranchId, Phase, ROOT, Stage, Text, text};
 use crate::execution::event::Details;
-use crate::execution::fault::{Fault, Origin};
+use crate::execution::fault::{Fault, Origin, RUNTIME};
 use crate::execution::recovery::Aborts;
 use crate::execution::run::Run;
 use crate::execution::{Basis, Execution, Mutant, Refusal, Shelf, Spooled, Status, Step};
@@ -63,7 +63,9 @@ impl Execution {
             Basis::Task(task) => attempt.task == task && attempt.stage != Stage::Offered,
             Basis::Result(command) => {
                 let has_succeeded = code.unseen.iter().any(|it| it.command == command && it.output.is_some());
-                has_succeeded && decision.outcomes == [command] && decision.build == code.build
+                let discards = |it: &Outcome| decision.end.is_some() || decision.cancels.contains(&it.command);
+                let overtakes = code.unseen.iter().any(|it| it.command != command && discards(it));
+                has_succeeded && !overtakes && decision.outcomes == [command] && decision.build == code.build
             }
         }
     }
@@ -160,8 +162,13 @@ impl Run<'_, '_> {
                 self.execution.code_mut().unseen.clear();
                 self.leave_with(ROOT, output.as_str().into(), Vec::new(), None);
             }
+            Some(Ending::Failure { error: Some(error), cause, uncaught: true }) if error == RUNTIME => {
+                let cause = cause.as_deref().unwrap_or_default();
+                self.park_code(&format!("The code has asked for something that cannot be done. {cause}"));
+            }
             Some(Ending::Failure { error, cause, uncaught }) => {
-                let origin = if *uncaught { Origin::Reported } else { Origin::FailState };
+                let origin =
+                    if *uncaught || self.misses_pivot(decision) { Origin::Reported } else { Origin::FailState };
                 let fault = Fault { origin, ..Fault::reported(error.clone(), cause.clone()) };
                 self.end_state_span(ROOT, Some(fault.name()));
                 self.end(Status::Failed, fault, self.execution.branch(ROOT).previous);
@@ -173,11 +180,19 @@ impl Run<'_, '_> {
         }
     }
 
+    /// Rule 7.
+    fn misses_pivot(&self, decision: &Decision) -> bool {
+        let learns = |outcome: &Outcome| outcome.pivot && decision.outcomes.contains(&outcome.command);
+        let knows = self.execution.code.as_ref().is_some_and(|code| code.knows_pivot || code.unseen.iter().any(learns));
+        self.execution.has_pivoted && !knows
+    }
+
     fn go_on(&mut self, decision: &Decision, names: Vec<String>) {
         let outcomes = self.take_outcomes(&decision.outcomes);
         let code = self.execution.code_mut();
         let (run, index, first) = (code.restarts, code.decisions, code.commands);
         code.last.clone_from(&decision.id);
+        code.knows_pivot |= outcomes.iter().any(|outcome| outcome.pivot);
         (code.decisions, code.commands, code.has_more) = (index + 1, first + names.len() as u64, decision.more);
         let entry = Some(decision.entry(&outcomes));
         self.execution.spooled.push(Spooled::Entry { run, shelf: Shelf::Journal, index, entry });
@@ -285,7 +300,8 @@ impl Run<'_, '_> {
     }
 
     pub fn on_command_succeeded(&mut self, id: BranchId, output: Text) {
-        self.add_outcome(id, Outcome { output: Some(output), ..Outcome::default() });
+        let pivot = matches!(&self.state(id).kind, Kind::Task(task) if task.is_pivot);
+        self.add_outcome(id, Outcome { output: Some(output), pivot, ..Outcome::default() });
         self.execution.branch_mut(ROOT).fork_mut().running.remove(&id);
         self.execution.branches.remove(&id);
         self.continue_code();
@@ -299,7 +315,7 @@ impl Run<'_, '_> {
             // The function counts on a lock that a redrive cannot get back.
             return self.end(Status::Failed, fault, self.execution.branch(id).previous);
         }
-        self.add_outcome(id, Outcome { error: fault.error, cause: fault.cause, ..Outcome::default() });
+        self.add_outcome(id, Outcome { error: fault.error, cause: fault.cause.map(Text::from), ..Outcome::default() });
         self.continue_code();
     }
 

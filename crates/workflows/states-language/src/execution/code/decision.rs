@@ -86,10 +86,13 @@ pub(super) struct Outcome {
     #[serde(default, skip_serializing_if = "is_default")]
     pub error: Option<String>,
     #[serde(default, skip_serializing_if = "is_default")]
-    pub cause: Option<String>,
+    pub cause: Option<Text>,
     /// The name of the signal whose payload the output is.
     #[serde(default, skip_serializing_if = "is_default")]
     pub signal: Option<String>,
+    /// The output is that of a pivot.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub pivot: bool,
 }
 
 impl Outcome {

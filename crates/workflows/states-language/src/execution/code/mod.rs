@@ -8,10 +8,12 @@
 //! 3. The step that takes a decision adds it to the *journal*, with the outcomes that it names. The journal lies in the spool, so the
 //!    record holds only what is open.
 //! 4. A worker that has the function in memory gives it the result of its own step at once, and sends both together. By rule 2 that
-//!    needs no decision task.
+//!    needs no decision task. Outcomes that came earlier stay unseen, so such a decision counts only if it discards none of them.
 //! 5. Code that does not fit the journal, or that is wrong, *parks* the execution. Its open commands go on, and nothing is undone.
+//!    So does code that passes on `States.Runtime`, the error of a command with wrong arguments.
 //! 6. A decision that fails the execution is left out of the journal. So a redrive tries the failed commands again, and the function
 //!    never learns that they had failed.
+//! 7. Past the pivot, only a function that has had the pivot's outcome can choose to fail. Any other failure parks.
 //!
 //! | file | job |
 //! |------|-----|
@@ -67,6 +69,9 @@ pub(super) struct Code {
     /// The function has something to say even without an outcome.
     #[serde(default, skip_serializing_if = "is_default")]
     has_more: bool,
+    /// A decision of the journal has named the outcome of a pivot.
+    #[serde(default, skip_serializing_if = "is_default")]
+    knows_pivot: bool,
     /// Those of the branches and of the ledger.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub states: States,
@@ -82,7 +87,7 @@ pub(super) struct Code {
 
 impl Code {
     pub fn visit_texts(&mut self, visit: &mut dyn FnMut(&mut Text)) {
-        self.unseen.iter_mut().filter_map(|outcome| outcome.output.as_mut()).for_each(visit);
+        self.unseen.iter_mut().flat_map(|outcome| outcome.output.iter_mut().chain(&mut outcome.cause)).for_each(visit);
     }
 
     /// The texts that a description needs.

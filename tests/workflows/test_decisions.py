@@ -1,0 +1,155 @@
+"""The engine's rules for workflows that are code. The test itself is the worker, so it chooses the order of everything."""
+
+from __future__ import annotations
+
+import itertools
+import json
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import quorate
+from rig import PATIENCE_S, Cluster, until
+
+from .states import ARN
+
+IDS = itertools.count()
+
+
+@pytest.fixture(scope="module")
+def cluster(binary, module_folder):
+    return Cluster(binary, module_folder, 1).up()
+
+
+class Function:
+    """One execution of a new workflow, after its first decision."""
+
+    def __init__(self, cluster, *commands):
+        self.client, self.name = quorate.Client(cluster.endpoints), f"code-{next(IDS)}"
+        self.register()
+        self.handle, self.tasks = self.client.start(self.name, name="run"), []
+        self.decide(commands=commands)
+
+    def register(self, **members):
+        assert self.client.request("POST", f"/v1/workflows/{self.name}/builds", json.dumps({"build": "one", **members}))[0] == 200
+
+    def exchange(self, **body):
+        status, answer = self.client.request("POST", "/v1/tasks/exchange", json.dumps({"builds": [f"{self.name}/one"], **body}), 30)
+        assert status == 200, answer
+        return answer
+
+    def take(self, what):
+        """The next task of this step, or the next `decision`."""
+
+        def found():
+            task = next((it for it in self.tasks if it["code"].get("step", "decision") == what), None)
+            if task is None:
+                self.tasks += self.exchange(waitMillis=200, maxTasks=64)["tasks"]
+            return task
+
+        task = until(f"there is a task for {what}", found, 20)
+        self.tasks.remove(task)
+        return task
+
+    def report(self, task, **members):
+        return self.exchange(reports=[{"taskToken": task["taskToken"], **members}], maxTasks=0)["receipts"][0]
+
+    def decision(self, after, **members):
+        self.last = f"decision-{next(IDS)}"
+        return {"id": self.last, "after": after, "build": "one", "time": 0, **members}
+
+    def decide(self, **members):
+        """Returns the outcomes that were offered."""
+        task = self.take("decision")
+        asked = json.loads(task["input"])
+        assert self.report(task, decision=self.decision(asked["after"], **members)) == "decided"
+        return asked["outcomes"]
+
+    def parked(self):
+        return until("it is parked", lambda: self.handle.describe().get("compensation", {}).get("reason"))
+
+
+def command(name, state, data=None):
+    return {"name": name, "state": json.dumps(state), "input": json.dumps(data)}
+
+
+def step(name, **fields):
+    return command(name, {"Type": "Task", "Resource": f"{ARN}:activity:{name}/step", **fields})
+
+
+NOW = command("now", {"Type": "Pass"})
+NEVER = command("never", {"Type": "Task", "Resource": "arn:aws:states:::quorate:waitForSignal"}, {"Name": "never"})
+UNDONE = {"Compensate": {"Resource": f"{ARN}:activity:undo/step"}}
+CHOSEN = {"failure": {"error": "TooLate"}}
+
+
+@pytest.mark.parametrize(
+    ("decisions", "is_parked"),
+    [
+        ([{"outcomes": [1], "end": CHOSEN}], True),
+        ([{"outcomes": [1], "cancels": [0], "commands": [NOW]}, {"outcomes": [2], "end": CHOSEN}], True),
+        ([{"outcomes": [1, 0], "end": CHOSEN}], False),
+        ([{"outcomes": [1, 0], "commands": [NOW]}, {"outcomes": [2], "end": CHOSEN}], False),
+    ],
+)
+def test_past_the_pivot_only_a_function_that_knows_of_it_can_choose_to_fail(cluster, decisions, is_parked):
+    function = Function(cluster, step("ship", Pivot=True), NOW)
+    function.report(function.take("ship"), output="1")
+    for decision in decisions:
+        function.decide(**decision)
+    if is_parked:
+        assert "past its pivot" in function.parked()
+    assert function.handle.describe()["status"] == ("RUNNING" if is_parked else "FAILED")
+
+
+def test_long_causes_that_the_function_has_not_had_do_not_fail_it(cluster):
+    function = Function(cluster, *[step("fails")] * 80)
+    for _ in range(80):
+        function.report(function.take("fails"), error="No", cause="x" * 32_000)
+    assert function.decide(end={"output": "1"})[0]["cause"] == "x" * 32_000
+    assert function.handle.result(PATIENCE_S) == 1
+
+
+@pytest.mark.parametrize(("members", "receipt"), [({"cancels": [1]}, "accepted"), ({"end": {"output": "1"}}, "accepted"), ({"commands": [NEVER]}, "decided")])
+def test_a_result_does_not_win_a_race_against_an_earlier_outcome(cluster, members, receipt):
+    function = Function(cluster, step("slow"), NOW)
+    assert function.report(function.take("slow"), output="1", decision=function.decision(function.last, outcomes=[0], **members)) == receipt
+
+
+def test_a_command_with_wrong_arguments_parks_and_undoes_nothing(cluster):
+    function = Function(cluster, step("reserve", **UNDONE))
+    function.report(function.take("reserve"), output="1")
+    function.decide(outcomes=[0], commands=[command("lock", {"Type": "Task", "Resource": "arn:aws:states:::quorate:holdLock", "Lock.$": "$"}, "")])
+    [outcome] = function.decide(outcomes=[1], end={"failure": {"error": "States.Runtime", "cause": "no such lock", "uncaught": True}})
+    assert outcome["error"] == "States.Runtime"
+    assert "cannot be done. no such lock" in function.parked()
+    cluster[0].quorate("workflow", "redrive", f"{function.name}:run")
+    assert function.decide(outcomes=[1], end={"output": "1"}) == [outcome]
+    assert function.handle.result(PATIENCE_S) == 1
+
+
+def test_a_history_is_followed_while_its_function_begins_anew(cluster, api):
+    function = Function(cluster, *[NOW] * 150)
+    arn = f"{ARN}:execution:{function.name}:run"
+    token = api.call("GetExecutionHistory", executionArn=arn, maxResults=10)["nextToken"]
+    with ThreadPoolExecutor(1) as pool:
+        followed = pool.submit(cluster[0].quorate, "workflow", "history", f"{function.name}:run", "--follow")
+        for _ in range(50):
+            function.decide(end={"restart": {"input": "1", "build": "one"}})
+        function.decide(end={"output": "1"})
+        assert "ExecutionSucceeded" in followed.result()
+    assert api.call("GetExecutionHistory", executionArn=arn, nextToken=token)["events"][0]["id"] > 300
+
+
+def test_a_build_can_change_its_timeout(cluster):
+    function = Function(cluster, NEVER)
+    function.register(timeoutSeconds=77)
+    assert "77" in cluster[0].quorate("workflow", "show", function.name).partition("TimeoutSeconds")[2]
+
+
+def test_show_names_the_error_of_a_step_that_is_tried_again(cluster):
+    function = Function(cluster, step("buggy", Retry=[{"ErrorEquals": ["States.ALL"], "IntervalSeconds": 1}]))
+    function.report(function.take("buggy"), error="Quorate.Unknown", cause="KeyError: 'typo'\n  File shop.py")
+    task = function.take("buggy")
+    assert "last error Quorate.Unknown KeyError: 'typo' started" in " ".join(cluster[0].quorate("workflow", "show", f"{function.name}:run").split())
+    function.report(task, output="1")
+    assert "last error" not in cluster[0].quorate("workflow", "show", f"{function.name}:run")
