@@ -13,6 +13,7 @@ import pytest
 from rig import TARGET, until
 from rig.programs import release
 
+from .coded import Orders
 from .faults import Faults
 from .judges import EVENT_MARGIN_S, SLACK, explanation, forbidden_stalls, growth, has_healthy_majority
 from .products import END_WITHIN_S, Money, Web
@@ -35,7 +36,7 @@ class Soak:
     def __init__(self, stage, record, seed):
         self.stage, self.record, self.faults = stage, record, Faults(stage, random.Random(seed))
         self.sentinels = Sentinels(stage, record)
-        self.loads = [self.sentinels, *(load(stage, record) for load in (Registry, Registers, Locks, Money, Web))]
+        self.loads = [self.sentinels, *(load(stage, record) for load in (Registry, Registers, Locks, Money, Orders, Web))]
         self.forbidden, self.claims_judged = [], 0
         self.spans, self.counts, self.longest, self.unexplained = [], collections.Counter(), {}, []
         record.repeat(self.sample, SAMPLE_INTERVAL_S)
