@@ -5,7 +5,7 @@
 //!
 //! | claim | is checked when |
 //! |-------|-----------------|
-//! | the journal is one chain of decisions, each of which the function would make again | a worker replays it |
+//! | the journal is one chain of decisions, each of which the function would make again | a decision counts; a worker replays it |
 //! | a function that races signals against timers, and starts anew after each, gets each signal once and in order | it gets one; the history ends |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +23,8 @@ const BUILD: &str = "one";
 /// The workflow that collects signals, and how many it gets.
 const MAILBOX: &str = "mailbox";
 const LETTERS: u64 = 3;
+/// The workflow whose steps run side by side.
+pub const WIDE: &str = "wide";
 
 /// A part of a function.
 #[derive(Clone, Default)]
@@ -70,6 +72,8 @@ pub struct Memory(Arc<Mutex<BTreeMap<String, Run>>>);
 pub struct Answer {
     pub report: Value,
     run: Option<(String, Run)>,
+    /// What its decision follows, unless that ends the run and so is not for the journal.
+    after: Option<String>,
 }
 
 /// The definition of a workflow that is code, with the limits of this drawn one.
@@ -98,6 +102,12 @@ pub fn add_mailbox(functions: &mut Functions) {
         json!({"Type": "Task", "Resource": "arn:aws:states:::quorate:waitForSignal", "Parameters": {"Name": "letter"}});
     let commands = vec![("nap".to_owned(), json!({"Type": "Wait", "Seconds": 1})), ("letter".to_owned(), wait)];
     functions.insert(MAILBOX.to_owned(), vec![Stage { commands, is_race: true, ..Stage::default() }]);
+}
+
+/// Starts the workflow whose steps run side by side. A repeated start may come after the end, and is then refused.
+pub async fn start_wide(world: &World) {
+    people::create_machine(world, WIDE, &definition_like(&Value::Null)).await;
+    world.ask("StartExecution", &json!({"stateMachineArn": machine_arn(WIDE), "name": "one"})).await;
 }
 
 /// Starts the mailbox, and sends it its signals.
@@ -136,7 +146,7 @@ impl Memory {
             let outcomes = json!([{"command": code["command"], "output": report["output"]}]);
             (report, run, outcomes)
         };
-        let Some(mut run) = run else { return Some(Answer { report, run: None }) };
+        let Some(mut run) = run else { return Some(Answer { report, run: None, after: None }) };
         let Progress { taken, cancels, commands, end } = run.advance(world, &outcomes);
         let command =
             |(name, state): &(String, Value)| json!({"name": name, "state": state.to_string(), "input": "{}"});
@@ -147,7 +157,7 @@ impl Memory {
             "commands": commands, "end": end,
         });
         report["decision"] = decision.to_string().into();
-        Some(Answer { report, run: Some((id, run)) })
+        Some(Answer { report, run: Some((id, run)), after: end.is_none().then_some(after) })
     }
 
     /// Keeps the run if its decision has counted.
@@ -158,9 +168,20 @@ impl Memory {
             (true, false) => "decided",
             (false, _) => "a decision overtaken",
         });
-        if receipt == "decided" {
-            lock(&self.0).insert(id, run);
+        if receipt != "decided" {
+            return;
         }
+        if let Some(after) = answer.after {
+            let mut state = world.state();
+            if let Some(other) =
+                state.next_decisions.insert(after.clone(), run.last.clone()).filter(|it| *it != run.last)
+            {
+                state
+                    .log
+                    .refute(Guarantee::Journal, format!("the decisions {other} and {} both follow {after}", run.last));
+            }
+        }
+        lock(&self.0).insert(id, run);
     }
 
     async fn up_to_date(&self, world: &World, code: &Value, question: &Value) -> Option<Run> {

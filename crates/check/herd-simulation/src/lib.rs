@@ -383,7 +383,7 @@ async fn connect(world: &Arc<World>) {
     if world.state().is_connected {
         let letters = async {
             if world.state().has_code {
-                code::send_letters(world).await;
+                tokio::join!(code::send_letters(world), code::start_wide(world));
             }
         };
         tokio::join!(limits::crowd(world), messages::signal(world), messages::trigger(world), letters);

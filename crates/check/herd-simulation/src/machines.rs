@@ -49,7 +49,10 @@ pub fn draw(draw: &mut Draw, mut functions: Option<&mut Functions>) -> Vec<(Stri
         generator.child = Some(machine_arn(&name));
         machines.push((name, definition));
     }
-    functions.into_iter().for_each(code::add_mailbox);
+    if let Some(functions) = functions {
+        code::add_mailbox(functions);
+        functions.insert(code::WIDE.to_owned(), (0..3).map(|_| generator.wide_stage()).collect());
+    }
     machines
 }
 
@@ -117,6 +120,21 @@ impl Generator<'_> {
             definition["TimeoutSeconds"] = json!(30); // as in `machine`
         }
         stages
+    }
+
+    /// Steps without an undo, whose workers get in each other's way.
+    fn wide_stage(&mut self) -> Stage {
+        self.has_timeout = false;
+        let mut commands = Vec::new();
+        while commands.len() < 4 {
+            self.state_count += 1;
+            let mut name = format!("s{}", self.state_count);
+            let task = self.task(&mut name, Place { depth: 0, child_type: Some("STANDARD") });
+            if task["Resource"] == activity() {
+                commands.push((name, code::with_own_steps(&task)));
+            }
+        }
+        Stage { commands, catches: true, ..Stage::default() }
     }
 
     fn stage(&mut self) -> Stage {

@@ -1,5 +1,6 @@
 //! All that a history consists of, under one lock. Only one task runs at a time, so nobody ever waits for that lock.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard};
@@ -57,6 +58,8 @@ pub struct State {
     /// Whether some of its workflows are code, which needs the same.
     pub has_code: bool,
     pub functions: Functions,
+    /// The id of each decision of a journal, by the id of what it follows.
+    pub next_decisions: BTreeMap<String, String>,
     pub limited: Limited,
     pub messages: Messages,
     pub log: Log,
@@ -83,6 +86,7 @@ impl World {
             is_connected: !is_old && seed.is_multiple_of(3),
             has_code: !is_old && seed.is_multiple_of(3) && seed % 12 < 6,
             functions: Functions::new(),
+            next_decisions: BTreeMap::new(),
             limited: Limited::default(),
             messages: Messages::default(),
             faults,
