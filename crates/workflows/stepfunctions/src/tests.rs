@@ -107,6 +107,7 @@ async fn every_operation_checks_a_permission_on_the_resource_that_it_names() {
         let expected = match operation {
             _ if begins(&["Draw", "Exchange", "SendTask", "TestDefinition", "Validate"]) => "User".to_owned(),
             "TestState" => "Machine(Change, None)".to_owned(),
+            "GetJournal" => "Machine(Change, Some(\"m\"))".to_owned(), // it hides nothing, not even a token
             "ListActivities" | "ListStateMachines" | "ListOperations" => format!("{kind}(See, None)"),
             _ if begins(&["Start", "Signal", "Stop", "Park", "Redrive", "GetActivityTask", "UpdateMapRun"]) => {
                 format!("{kind}(Run, Some(\"m\"))")

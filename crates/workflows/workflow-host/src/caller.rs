@@ -14,8 +14,8 @@ use serde_json::Value;
 use crate::review::review_here;
 use crate::tasks::{NodeTasks, call_of};
 
-const OF_WORKERS: [&str; 6] =
-    ["ExchangeTasks", "GetActivityTask", "RegisterBuild", "SendTaskSuccess", "SendTaskFailure", "SendTaskHeartbeat"];
+const OF_WORKERS: [&str; 5] =
+    ["ExchangeTasks", "GetActivityTask", "SendTaskSuccess", "SendTaskFailure", "SendTaskHeartbeat"];
 const STARTS: [&str; 2] = ["StartExecution", "StartSyncExecution"];
 
 pub(crate) struct Sender<'t> {
