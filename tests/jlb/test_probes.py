@@ -13,6 +13,8 @@ from .switch import LOCAL, LOCAL6, FileFleet, connect, firewall, hosts_of
 NO_FORWARDING = ("forward", "policy drop;")
 #: As firewalld has it.
 REVERSE_PATH = ("prerouting", "meta nfproto ipv6 meta l4proto != ipv6-icmp fib saddr . iif oif missing drop")
+#: Counts the last packets of a host's probes.
+PROBE_ENDS = "ip saddr 192.0.0.8 tcp sport 16384-32767 tcp flags & fin == fin counter"
 
 
 @pytest.fixture
@@ -75,6 +77,9 @@ def test_an_ingress_that_cannot_forward_leaves_its_addresses_to_the_other_one(la
 def test_a_host_that_clients_do_not_reach_gives_up_its_flows(lab, path, rule, cause):
     fleet = pair(lab, path)
     walled, other = fleet.machines
+    # Until a probe has had an answer, only clients can show that a host is unfit.
+    with firewall(walled, "input", PROBE_ENDS):
+        fleet.wait("a probe has had an answer", lambda: "counter packets 0 " not in walled.shell("nft list table inet wall"))
     with firewall(walled, "input", rule):
         fleet.has_problem(cause)
         fleet.wait("it is unfit", lambda: fleet.report(walled)["unfit"].get(f"{LOCAL}:80/tcp") == "probe")
