@@ -307,6 +307,7 @@ def test_a_service_that_requires_its_check_has_only_the_primary(lab):
         serve_tcp(machine, 5432)
     services = f'{WEB}[services.db]\nserve = ["{LOCAL}:5432"]\ncheck = "tcp://{LOCAL}:8008"\n'
     fleet.write(services)
+    fleet.wait("the replica has failed its check", lambda: fleet.report(second)["unfit"].get(f"{LOCAL}:5432/tcp") == "check")
     fleet.wait("one host is fit", lambda: [row["fit_hosts"] for row in fleet.status()["services"] if row["name"] == "db"] == [1])
     assert hosts_of(lab.client, port=5432) == hosts_of(second, port=5432) == {first.number}
     primary.shutdown(socket.SHUT_RDWR)
