@@ -87,7 +87,7 @@ async fn every_operation_checks_a_permission_on_the_resource_that_it_names() {
         "state": "s", "tagKeys": [], "stateMachineArn": MACHINE, "resourceArn": MACHINE, "stateMachineVersionArn": format!("{MACHINE}:1"),
         "stateMachineAliasArn": format!("{MACHINE}:a"), "activityArn": format!("{HOME}:activity:m"),
         "executionArn": format!("{HOME}:execution:m/label:e"), "mapRunArn": format!("{HOME}:mapRun:m/label:1"),
-        "routingConfiguration": [{"stateMachineVersionArn": format!("{MACHINE}:1"), "weight": 100}],
+        "routingConfiguration": [{"stateMachineVersionArn": format!("{MACHINE}:1"), "weight": 100}], "build": "b",
     });
     let api = node(&Arc::default());
     for target in Api::TARGETS {
