@@ -185,7 +185,8 @@ impl Memory {
     }
 
     async fn up_to_date(&self, world: &World, code: &Value, question: &Value) -> Option<Run> {
-        let (id, arn) = (code["run"].as_str()?, code["execution"].as_str()?);
+        let id = code["run"].as_str()?;
+        let arn = code["execution"].as_str()?;
         if let Some(run) = lock(&self.0).get(id).filter(|run| question["after"] == run.last.as_str()) {
             return Some(run.clone());
         }

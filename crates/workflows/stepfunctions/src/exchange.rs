@@ -38,7 +38,7 @@ impl Api {
             caller.check(Need::Activity(Right::Run, Some(name))).await?;
         }
         for arn in &builds {
-            // Whoever decides for a workflow can make it do anything.
+            // A worker that decides for a workflow can make the workflow do anything.
             caller.check(Need::Machine(Right::Change, Some(machine_of_build(arn)?))).await?;
         }
         let mut reports = Vec::new();

@@ -71,7 +71,8 @@ impl Execution {
     }
 
     fn flaw_of(&self, decision: &Decision) -> Option<String> {
-        let (code, fork) = (self.code.as_ref()?, self.branch(ROOT).fork.as_ref()?);
+        let code = self.code.as_ref()?;
+        let fork = self.branch(ROOT).fork.as_ref()?;
         let mut unseen: BTreeSet<_> = code.unseen.iter().map(|outcome| outcome.command).collect();
         if let Some(command) = decision.outcomes.iter().find(|command| !unseen.remove(command)) {
             return Some(format!("it names an outcome of the command {command}, which has none"));

@@ -102,7 +102,8 @@ impl Execution {
 
     /// What the worker learns of a branch's task on this activity, if that is one of the build's.
     pub(in crate::execution) fn code_task(&self, id: BranchId, activity_arn: &str) -> Option<CodeTask> {
-        let (code, name) = (self.code.as_ref()?, activity_arn.strip_suffix(STEP_SUFFIX)?);
+        let code = self.code.as_ref()?;
+        let name = activity_arn.strip_suffix(STEP_SUFFIX)?;
         let (kind, command) = match self.compensated_task() {
             None if id == ROOT => (TaskKind::Decision, None),
             // Otherwise a worker that goes from step to step would overtake each decision task, and the outcomes would stay unseen.
