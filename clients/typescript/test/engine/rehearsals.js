@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { App, Failure } from "quorate";
-import { everyFault, Rehearsal } from "quorate/testing";
+import { everyFault, Rehearsal, timesOut } from "quorate/testing";
 
 const DAY_MS = 86_400_000;
 
@@ -120,6 +120,21 @@ test("a mock replaces a step or a child of the app", async () => {
   assert.equal(await (await Rehearsal.start(app, pay, undefined, { mocks: { charge: (n) => -n } })).result(), -5);
   const buy = app.workflow("buy", (ctx) => ctx.child(pay));
   assert.equal(await (await Rehearsal.start(app, buy, undefined, { mocks: { pay: () => 1 } })).result(), 1);
+});
+
+test("a step or a task times out in each attempt or in one, and loses a race against a timer", async () => {
+  const app = new App();
+  const slow = app.step("slow", () => "done", { timeoutMs: 30_000, retry: { attempts: 2 } });
+  const flow = app.workflow("flow", async (ctx) => [
+    await ctx.step(slow).catch(({ name }) => name),
+    await ctx.task("http:invoke", {}).catch(({ name }) => name),
+    await ctx.race([ctx.step(slow), ctx.sleep(5000)]),
+  ]);
+  const always = await Rehearsal.start(app, flow, undefined, { mocks: { slow: timesOut, "http:invoke": timesOut } });
+  assert.deepEqual(await always.result(), ["TimedOut", "TimedOut", null]);
+  const faults = [{ kind: "timeout", index: 0 }];
+  const once = await Rehearsal.start(app, flow, undefined, { mocks: { "http:invoke": () => 1 }, faults });
+  assert.deepEqual([await once.result(), once.attempts.length], [["done", 1, "done"], 4]);
 });
 
 test("an endless loop ends the rehearsal", { timeout: 30_000 }, async () => {

@@ -4,4 +4,4 @@
 
 export { type EveryFaultOptions, everyFault } from "./faults.js";
 export { type Attempt, type Fault, Rehearsal, type RehearsalOptions } from "./rehearsal.js";
-export type { StandInOptions } from "./stand-ins.js";
+export { type StandInOptions, timesOut } from "./stand-ins.js";

@@ -5,7 +5,7 @@ import type { LastReceipt } from "../../exchange.js";
 import type { App } from "../app.js";
 import { type Statement, wholeSeconds } from "../commands.js";
 import type { Arguments, Workflow } from "../definitions.js";
-import { ExecutionFailed, INVALID_INPUT } from "../failures.js";
+import { ExecutionFailed, INVALID_INPUT, TIMEOUT } from "../failures.js";
 import type { Description } from "../handle.js";
 import type { Received } from "../payloads.js";
 import type { CodeAssignment, CodeReport, Page } from "../protocol.js";
@@ -22,15 +22,16 @@ const BROKEN = ["Quorate.Unknown", INVALID_INPUT];
 /**
  * What goes wrong at one step, commit or undo.
  *
- * | kind     | what happens                                                                                  |
- * |----------|-----------------------------------------------------------------------------------------------|
- * | `crash`  | the worker dies before the step, so the workflow is replayed                                  |
- * | `repeat` | the worker dies after the step, before it has reported. It runs again, with its operation id  |
- * | `fail`   | the step is not called, and fails for good                                                    |
- * | `stop`   | somebody stops the execution while the step runs, so nobody knows its outcome                 |
+ * | kind      | what happens                                                                                 |
+ * |-----------|----------------------------------------------------------------------------------------------|
+ * | `crash`   | the worker dies before the step, so the workflow is replayed                                 |
+ * | `repeat`  | the worker dies after the step, before it has reported. It runs again, with its operation id |
+ * | `fail`    | the step is not called, and fails for good                                                   |
+ * | `stop`    | somebody stops the execution while the step runs, so nobody knows its outcome                |
+ * | `timeout` | the step is not called, and this attempt times out                                           |
  */
 export interface Fault {
-  kind: "crash" | "repeat" | "fail" | "stop";
+  kind: "crash" | "repeat" | "fail" | "stop" | "timeout";
   /** The place among the rehearsal's `attempts`. */
   index: number;
 }
@@ -194,6 +195,11 @@ export class Rehearsal<Result = unknown> implements AsyncDisposable {
     if (fault === "fail") {
       const error = work.resource === COMMIT ? REJECTED : "Quorate.Test.Failed";
       return this.#report(work, { error, cause: "the test lets it fail" });
+    }
+    if (fault === "timeout" || this.#standIns.neverAnswers(work)) {
+      if (fault === "stop") await this.stop();
+      if (isCall) await this.#report(work, { error: TIMEOUT, cause: "the test lets it time out" });
+      return;
     }
     if (fault === "crash" || fault === "repeat") this.#runs.clear();
     if (fault === "crash" && !isCall) return;

@@ -33,6 +33,9 @@ export interface StandInOptions {
   mocks?: Record<string, (input: never) => unknown>;
 }
 
+/** A mock that never answers, so each attempt ends with its timeout or its heartbeat. */
+export function timesOut(): void {}
+
 export class StandIns {
   /** The statements of each commit that has succeeded, also as an undo. */
   readonly commits: Statement[][] = [];
@@ -42,6 +45,10 @@ export class StandIns {
   constructor(options: StandInOptions, payloads: Payloads) {
     this.#options = options;
     this.#payloads = payloads;
+  }
+
+  neverAnswers(work: Work): boolean {
+    return this.#options.mocks?.[nameOf(work)] === timesOut;
   }
 
   async perform(work: Work): Promise<CodeReport> {
