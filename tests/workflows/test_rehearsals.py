@@ -334,6 +334,28 @@ def test_stand_ins_replace_steps_and_children_and_can_time_out():
             Rehearsal(lab.app, mocked, mocks={wrong: print})
 
 
+def test_a_lock_is_held_until_the_steps_begun_under_it_have_ended_but_not_for_a_wait():
+    lab = Lab()
+
+    @lab.app.step(retry=quorate.Retry(pause=60))
+    def slow() -> None:
+        lab.done.append("slow")
+
+    async def sibling(ctx):
+        await ctx.step(slow)
+        await ctx.step(lab.note, "sibling")
+
+    async def locks_twice(ctx):
+        with pytest.raises(quorate.StepFailed):
+            async with ctx.lock("door"):
+                await asyncio.gather(ctx.step(lab.refuse), sibling(ctx), ctx.signal("never"))
+        async with ctx.lock("door"):
+            await ctx.step(lab.note, "next holder")
+
+    lab.result(locks_twice, faults=(quorate.testing.Fault("crash", 1, "slow"),))
+    assert lab.done == ["slow", "sibling", "next holder"]
+
+
 def test_an_endless_loop_ends_the_test():
     lab = Lab()
 

@@ -30,6 +30,23 @@ test("a lock inside itself parks, and two parts may take turns at it", async () 
   assert.deepEqual((await turns.decide([2, null])).cancels, [0]);
 });
 
+test("a lock is held until the steps that were begun under it have ended, but not for a wait", async () => {
+  const app = appOf(async (ctx, { a, b }) => {
+    const twice = async (ctx) => ctx.step(b, await ctx.step(b));
+    const body = (_, ctx) => Promise.all([ctx.step(a), ctx.scope(twice), ctx.signal("never")]);
+    await ctx.lock("door", body).catch(() => {});
+    await ctx.step(a, "outside");
+  });
+  const journal = new Journal(app);
+  await journal.decide();
+  await journal.decide([0, { Fence: 1 }]);
+  const failed = await journal.decide({ command: 1, error: "No" });
+  assert.deepEqual([failed.asked, failed.cancels], [['a("outside")'], []]);
+  assert.deepEqual((await journal.decide([2, 1])).cancels, []);
+  journal.replaceWorker(app);
+  assert.deepEqual((await journal.decide([5, 2])).cancels, [0]);
+});
+
 test("a last label is sent before the end, also after a replay, and other unawaited commands are logged", async () => {
   const app = appOf(async (ctx, { a }) => {
     ctx.step(a);

@@ -19,7 +19,7 @@ from .failures import TIMEOUT, StepFailed, end_of, failure_of
 from .functions import Duration, Function, Retry, seconds, step_of, whole_seconds, workflow_of
 from .hints import refuse_ambiguous
 from .payloads import PLAIN, parse, typed
-from .run import AskAgain, Restart, Run
+from .run import AskAgain, Restart, Run, enclosing_locks
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -176,17 +176,19 @@ class Context:
 
     @contextlib.asynccontextmanager
     async def lock(self, name: str) -> AsyncIterator[int]:
-        """Holds a lock of the cluster within `async with`, which gives its fence. No crash loses it."""
+        """Holds a lock of the cluster within `async with`, which gives its fence, and until the steps begun there have ended. No crash loses it."""
         holder = (name, asyncio.current_task())
         if holder in self._locks:
             raise RuntimeError(f"the workflow holds the lock '{name}' already, and would wait for itself")
         self._locks.add(holder)
         command = self._run.ask(f"lock {name:.59}", commands.LOCK, json.dumps(name), kind="lock")
+        enclosing_locks.set((*command.locks, command))
         try:
             yield typed((await command.future)["Fence"], int)
         finally:
             self._locks.remove(holder)
-            self._run.cancel(command)
+            enclosing_locks.set(tuple(it for it in enclosing_locks.get() if it is not command))
+            self._run.leave(command)
 
     async def race(self, *rivals: Awaitable[T]) -> T:
         """The result of the first that ends. The others are cancelled."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import collections
 import contextlib
+import contextvars
 import dataclasses
 import datetime
 import json
@@ -61,6 +62,12 @@ class Command:
     #: Makes the exception of an error and its cause.
     read_failure: Callable[[str | None, str | None], Exception] = failure_of
     number: int | None = None
+    #: The locks under which it was asked for.
+    locks: tuple[Command, ...] = ()
+
+
+#: The locks within whose `async with` the present task runs, or was created.
+enclosing_locks: contextvars.ContextVar[tuple[Command, ...]] = contextvars.ContextVar("locks", default=())
 
 
 class Run:
@@ -80,6 +87,8 @@ class Run:
         self._main: asyncio.Task[str]
         self._unsent: collections.OrderedDict[Command, None] = collections.OrderedDict()
         self._open: dict[int, Command] = {}
+        #: The locks that are held although their blocks have ended.
+        self._left_locks: list[Command] = []
         self._cancels: list[int] = []
         self._count = 0
 
@@ -89,7 +98,7 @@ class Run:
 
     def ask(self, name: str, state: str, data: str, read: Callable[[str], Any] = payload.loads, kind: str = "") -> Command:
         """Makes a command, which is cancelled with its future."""
-        command = Command(name, state, data, self.loop.create_future(), read, kind)
+        command = Command(name, state, data, self.loop.create_future(), read, kind, locks=enclosing_locks.get())
         self._unsent[command] = None
         command.future.add_done_callback(lambda future: self.cancel(command) if future.cancelled() else None)
         return command
@@ -100,6 +109,10 @@ class Run:
             self._unsent.pop(command, None)
         elif self._open.pop(command.number, None):
             self._cancels.append(command.number)
+
+    def leave(self, lock: Command) -> None:
+        """Gives a lock back once the work that was begun under it has ended: `gather` raises while its other steps run on."""
+        self._left_locks.append(lock)
 
     def sleep_until(self, when: float) -> asyncio.Future[None]:
         """`when` is in seconds since 1970."""
@@ -120,8 +133,7 @@ class Run:
             decision["state"] = self.shown
         if self._main.done():
             end = self._end(newest_build)
-            unfinished = [] if "failure" in end else [*self._open.values(), *self._unsent]
-            self.dropped = [it.name for it in unfinished if it.kind in ("", "step")]
+            self.dropped = [] if "failure" in end else [it.name for it in self._unfinished_work()]
             if not self._keep_only_labels():
                 return {**decision, "end": end}
         decision["cancels"], decision["commands"], size = self._cancels, [], 0
@@ -198,7 +210,18 @@ class Run:
             except Exception as error:  # noqa: BLE001 (the function gets it)
                 command.future.set_exception(error)
             self.loop.settle()
+        self._release_locks()
         return taken
+
+    def _release_locks(self) -> None:
+        for lock in list(self._left_locks):
+            if not any(lock in it.locks for it in self._unfinished_work()):
+                self._left_locks.remove(lock)
+                self.cancel(lock)
+
+    def _unfinished_work(self) -> list[Command]:
+        """The commands with an effect that have no outcome yet."""
+        return [it for it in [*self._open.values(), *self._unsent] if it.kind in ("", "step")]
 
     def _send_next(self) -> Command:
         command, _ = self._unsent.popitem(last=False)

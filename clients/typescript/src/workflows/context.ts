@@ -177,7 +177,10 @@ export class Context<WorkflowInput = unknown> {
     return this.#ask(resource.slice(-NAME_CHARS_MAX), state, stringifyPayload(parameters));
   }
 
-  /** Holds a lock of the cluster while `body` runs. No crash loses it. `body` runs in a scope, whose context it gets. */
+  /**
+   * Holds a lock of the cluster while `body` runs, and until the steps that it has begun have ended. No crash loses it.
+   * `body` runs in a scope, whose context it gets. Only what it asks of that context keeps the lock.
+   */
   lock<Result>(name: string, body: (fence: number, ctx: Context<WorkflowInput>) => Promise<Result>): Pending<Result> {
     return this.scope(async (ctx) => {
       let release = () => {};
@@ -203,7 +206,7 @@ export class Context<WorkflowInput = unknown> {
   /** Calls `body` with a context of its own. A cancel of the result cancels all that `body` asks of that context. */
   scope<Result>(body: (ctx: Context<WorkflowInput>) => Promise<Result>): Pending<Result> {
     return this.#scope.begin((resolve, reject) => {
-      const scope = new Scope();
+      const scope = new Scope(this.#scope);
       const call = async () => body(new Context(this.#shared, scope));
       call().then(resolve, reject);
       return () => scope.cancel();
@@ -298,7 +301,7 @@ export class Context<WorkflowInput = unknown> {
       }
     };
     const shortName = name.slice(0, NAME_CHARS_MAX).toWellFormed();
-    const command = { name: shortName, state: JSON.stringify(state), input, kind, onOutcome };
+    const command = { name: shortName, state: JSON.stringify(state), input, kind, scope: this.#scope, onOutcome };
     this.#shared.run.ask(command);
     return () => this.#shared.run.cancel(command);
   }

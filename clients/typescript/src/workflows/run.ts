@@ -11,6 +11,7 @@ import { Differs, describeCommand, describeEnding, hasAll } from "./difference.j
 import { Cancelled, failureIn, StepFailed } from "./failures.js";
 import type { Payloads } from "./payloads.js";
 import type { Asked, Decision, Ending, Entry, Outcome } from "./protocol.js";
+import type { Scope } from "./scope.js";
 import { isSettling, settle } from "./settle.js";
 
 /** How many commands the engine lets be open. Further ones wait here. */
@@ -23,6 +24,8 @@ export interface Command extends Asked {
   readonly state: string;
   /** A worker of the build does a `step`. A `lock` stays open after its outcome. The input of a `timer` may change. */
   readonly kind?: "step" | "lock" | "timer" | "signal" | "label";
+  /** Where it was asked for. A lock has the scope of its body. */
+  readonly scope: Scope;
   /** It must not throw. */
   readonly onOutcome: (outcome: Outcome) => void;
   /** Once it is sent. */
@@ -51,6 +54,8 @@ export class Run {
   #end: End | undefined;
   readonly #unsent = new Set<Command>();
   readonly #open = new Map<number, Command>();
+  /** The locks that are held although their bodies have ended. */
+  readonly #leftLocks = new Set<Command>();
   #cancels: number[] = [];
   #sentCount = 0;
 
@@ -70,8 +75,8 @@ export class Run {
   /** The function wants no outcome of the command, or gives its lock back. */
   cancel(command: Command): void {
     if (!this.#isInTurn()) return;
-    if (command.number === undefined) this.#unsent.delete(command);
-    else if (this.#open.delete(command.number)) this.#cancels.push(command.number);
+    if (command.isHeld) this.#leftLocks.add(command);
+    else this.#withdraw(command);
   }
 
   /** Only the first end counts. */
@@ -166,7 +171,27 @@ export class Run {
       taken.push(outcome.command);
       await settle(this, () => command.onOutcome(outcome));
     }
+    this.#releaseLocks();
     return taken;
+  }
+
+  /** `Promise.all` rejects while its other steps run on, and these still need their lock. A mere wait does not keep it. */
+  #releaseLocks(): void {
+    for (const lock of this.#leftLocks) {
+      if (this.#unfinishedWork().some(({ scope }) => scope.isWithin(lock.scope))) continue;
+      this.#leftLocks.delete(lock);
+      this.#withdraw(lock);
+    }
+  }
+
+  /** The commands with an effect that have no outcome yet. */
+  #unfinishedWork(): Command[] {
+    return [...this.#open.values(), ...this.#unsent].filter(({ kind }) => !kind || kind === "step");
+  }
+
+  #withdraw(command: Command): void {
+    if (command.number === undefined) this.#unsent.delete(command);
+    else if (this.#open.delete(command.number)) this.#cancels.push(command.number);
   }
 
   async #call(main: (run: Run) => Promise<string>): Promise<void> {
@@ -194,8 +219,7 @@ export class Run {
   }
 
   #warnOfUnawaited(): void {
-    const lost = [...this.#open.values(), ...this.#unsent].filter(({ kind }) => !kind || kind === "step");
-    const names = [...new Set(lost.map(({ name }) => name))].join(", ");
+    const names = [...new Set(this.#unfinishedWork().map(({ name }) => name))].join(", ");
     if (names) this.warn(`it ends without awaiting ${names}, which is cancelled or never begins`);
   }
 

@@ -19,9 +19,19 @@ export type Begin<Value> = (resolve: (value: Value) => void, reject: (error: unk
 
 /** The work that one context has begun. */
 export class Scope {
+  readonly #parent: Scope | undefined;
   readonly #pending = new Set<() => void>();
   #isCancelled = false;
   #refusalCount = 0;
+
+  constructor(parent?: Scope) {
+    this.#parent = parent;
+  }
+
+  /** Whether this is `outer`, or was made inside it. */
+  isWithin(outer: Scope): boolean {
+    return this === outer || (this.#parent?.isWithin(outer) ?? false);
+  }
 
   begin<Value>(begin: Begin<Value>): Pending<Value> {
     let cancel = () => {};
