@@ -57,6 +57,31 @@ export interface ActivityAssignment extends Assignment {
 
 export type ActivityReport = { output: string } | { error: string; cause: string };
 
+/** Node makes a signal when it is first read, and most functions never read it. So `signal` is a getter. */
+class ClaimedTask implements Task {
+  /**
+   * An own member, so that `{ ...task }` has it. All tasks share the getter: V8 keeps a getter of an object literal,
+   * and all that it refers to, until a full garbage collection.
+   */
+  static readonly #SIGNAL = {
+    enumerable: true,
+    get(this: ClaimedTask) {
+      return this.#claim.signal;
+    },
+  };
+  readonly operationId: string;
+  readonly traceParent: string | undefined;
+  declare readonly signal: AbortSignal;
+  readonly #claim: Claim;
+
+  constructor({ operationId, traceParent }: ActivityAssignment, claim: Claim) {
+    this.operationId = operationId;
+    this.traceParent = traceParent;
+    this.#claim = claim;
+    Object.defineProperty(this, "signal", ClaimedTask.#SIGNAL);
+  }
+}
+
 /** Calls the function, and returns the members of its final report. */
 export async function performActivity(
   activity: Activity,
@@ -64,14 +89,7 @@ export async function performActivity(
   claim: Claim,
   warn: (message: string) => void,
 ): Promise<ActivityReport> {
-  const task: Task = {
-    operationId: assignment.operationId,
-    traceParent: assignment.traceParent,
-    // Node makes a signal when it is first read, and most functions never read it.
-    get signal() {
-      return claim.signal;
-    },
-  };
+  const task = new ClaimedTask(assignment, claim);
   let result: unknown;
   try {
     result = await activity(parsePayload(assignment.input), task);

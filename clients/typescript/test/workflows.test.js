@@ -110,6 +110,27 @@ test("a rejection that is awaited much later does not reach the process", async 
   assert.deepEqual(process.listeners("unhandledRejection"), listeners);
 });
 
+test("functions that are woken together each keep their own commands and rejections", async () => {
+  const app = appOf(async (ctx, { a }, input) => {
+    if (input === 1) Promise.reject(new Error("aside"));
+    for (let count = input; count < 3; count++) await null;
+    await ctx.step(a, input);
+  });
+  const journals = ["0", "1", "2"].map((input) => new Journal(app, input));
+  const decisions = await Promise.all(journals.map((journal) => journal.decide()));
+  assert.equal(decisions.map(({ asked }) => asked).join(), "a(0),a(1),a(2)");
+  assert.equal(journals.map(({ warnings }) => warnings.length).join(), "0,1,0");
+});
+
+test("each call of a step has the state of its own options", async () => {
+  const calls = (ctx, { a, b }) =>
+    [{}, { undo: b }, { undo: b, unknown: "park" }, {}, { pivot: true }].map((options) => ctx.step(a, 1, options));
+  const { commands } = await new Journal(appOf((...given) => Promise.all(calls(...given)))).decide();
+  const states = commands.map(({ state }) => JSON.parse(state));
+  const options = states.map(({ Compensate, Pivot }) => Compensate?.Unknown ?? Pivot);
+  assert.deepEqual(options, [undefined, "RETRY", "PARK", undefined, true]);
+});
+
 test("a workflow that awaits a real timer parks", async () => {
   let hasWoken = false;
   const astray = async (ctx) => {

@@ -52,6 +52,15 @@ export interface Branch {
   Statements: { Sql: string; Parameters: readonly unknown[]; ExpectRows?: number }[];
 }
 
+/** How a workflow calls a step. */
+interface StepCall {
+  undo?: Step | Undo;
+  unknown?: WhenUnknown;
+  pivot?: boolean;
+}
+
+const lastCalls = new WeakMap<Step, StepCall & { home: string; json: string }>();
+
 export function task(resource: string, timeoutMs?: number): State {
   return { Type: "Task", Resource: resource, TimeoutSeconds: wholeSeconds(timeoutMs) };
 }
@@ -61,13 +70,25 @@ export function activity(arn: string, options: StepOptions): State {
   return { Type: "Task", ...attempts(arn, options, UNKNOWN) };
 }
 
+/** The state of a step as JSON. Most steps are always called in the same way, so the last text of each is kept. */
+export function step(home: string, step: Step, { undo, unknown, pivot }: StepCall): string {
+  const last = lastCalls.get(step);
+  if (last?.home === home && last.undo === undo && last.unknown === unknown && last.pivot === pivot) return last.json;
+  const state = activity(stepArn(home, step), step.options);
+  state.Compensate = undo && compensate(home, undo, unknown);
+  state.Pivot = pivot || undefined;
+  const json = JSON.stringify(state);
+  lastCalls.set(step, { home, undo, unknown, pivot, json });
+  return json;
+}
+
 /** An activity that the execution's own build does. `home` is how the ARNs of its region and account begin. */
-export function stepArn(home: string, { name }: Step | Undo): string {
+function stepArn(home: string, { name }: Step | Undo): string {
   return `${home}activity:${name}/step`;
 }
 
 /** The field `Compensate`. An undo is tried again after any error. If its attempts run out, the execution parks. */
-export function compensate(home: string, undo: Step | Undo, unknown: WhenUnknown = "retry"): State {
+function compensate(home: string, undo: Step | Undo, unknown: WhenUnknown = "retry"): State {
   const fields = attempts(stepArn(home, undo), undo.options, ["States.ALL"]);
   if (undo.kind === "step") fields.Parameters = WITHOUT_RESULT;
   if (typeof unknown === "string") return { ...fields, Unknown: WHEN_UNKNOWN[unknown] ?? unknown };

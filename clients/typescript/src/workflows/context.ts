@@ -82,9 +82,7 @@ export class Context<WorkflowInput = unknown> {
     this.#checkKnown(step);
     if (undo) this.#checkKnown(undo);
     if (unknown && typeof unknown !== "string") this.#checkKnown(unknown);
-    const state = commands.activity(commands.stepArn(this.#home, step), step.options);
-    state.Compensate = undo && commands.compensate(this.#home, undo, unknown);
-    state.Pivot = pivot || undefined;
+    const state = commands.step(this.#home, step, { undo, unknown, pivot });
     return this.#ask(step.name, state, payloads.write(input), { kind: "step", read: (text) => payloads.read(text) });
   }
 
@@ -279,14 +277,14 @@ export class Context<WorkflowInput = unknown> {
       .digest();
   }
 
-  #ask<Value>(name: string, state: State, input: string, treatment: Treatment = {}): Pending<Value> {
+  #ask<Value>(name: string, state: State | string, input: string, treatment: Treatment = {}): Pending<Value> {
     return this.#scope.begin((resolve, reject) => this.#command(name, state, input, treatment, resolve, reject));
   }
 
-  /** Returns what cancels the command. */
+  /** Returns what cancels the command. `state` may be JSON already. */
   #command<Value>(
     name: string,
-    state: State,
+    state: State | string,
     input: string,
     { kind, read = parsePayload, fail = failureOf }: Treatment,
     resolve: (value: Value) => void,
@@ -301,7 +299,8 @@ export class Context<WorkflowInput = unknown> {
       }
     };
     const shortName = name.slice(0, NAME_CHARS_MAX).toWellFormed();
-    const command = { name: shortName, state: JSON.stringify(state), input, kind, scope: this.#scope, onOutcome };
+    const json = typeof state === "string" ? state : JSON.stringify(state);
+    const command = { name: shortName, state: json, input, kind, scope: this.#scope, onOutcome };
     this.#shared.run.ask(command);
     return () => this.#shared.run.cancel(command);
   }

@@ -56,7 +56,9 @@ export class Runs {
     if (code.kind === "decision") return this.#onQuestion(code, JSON.parse(task.input), claim, begunAt);
     const report = await this.#steps.perform(task, claim);
     if (code.command === undefined || !("output" in report)) return report;
-    return { ...report, ...(await this.#onResult(code, { command: code.command, output: report.output }, begunAt)) };
+    const { output } = report;
+    const decided = await this.#onResult(code, { command: code.command, output }, begunAt);
+    return decided ? { output, decision: decided.decision, onReceipt: decided.onReceipt } : report;
   }
 
   /** Forgets all runs, as a crash does. */

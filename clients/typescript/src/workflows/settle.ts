@@ -5,11 +5,13 @@
 //
 // A workflow may await a promise days after it has rejected. Node would end the process for that, and so would each
 // worker that replays it. All rejections between the two immediates are the workflow's, so their owner gets them instead.
+// Replacing the listeners of the process for that is dear, so the functions that are woken together share one replacement.
 //
 // Rejected: a `vm` context with its own microtasks, which needs a bundler and keeps steps out of the workflow's file.
 // Rejected: `AsyncLocalStorage` to tell whose a promise is, which slows down all promises of the process.
 
 import type { EventEmitter } from "node:events";
+import { nextTick } from "node:process";
 import { setImmediate } from "node:timers";
 
 const EVENTS = ["unhandledRejection", "rejectionHandled"];
@@ -22,23 +24,42 @@ interface Owner {
   onUnhandled(error: unknown): void;
 }
 
+/** One call of `settle`. */
+interface Turn {
+  owner: Owner;
+  wake: () => void;
+  resolve: () => void;
+}
+
 let running: Owner | undefined;
+const waiting: Turn[] = [];
 
 /** Calls `wake`, which must not throw, and resolves when all that it has set off waits. */
 export function settle(owner: Owner, wake: () => void): Promise<void> {
   return new Promise((resolve) => {
-    let listeners: Listener[][];
-    setImmediate(() => {
-      listeners = EVENTS.map((event) => replaceListeners(event, [event === "unhandledRejection" ? tellOwner : ignore]));
-      running = owner;
-      wake();
-    });
-    setImmediate(() => {
-      running = undefined;
-      for (const [at, event] of EVENTS.entries()) replaceListeners(event, listeners[at] ?? []);
-      resolve();
-    });
+    if (!waiting.length) nextTick(scheduleTurns);
+    waiting.push({ owner, wake, resolve });
   });
+}
+
+/** The immediates are set together, so no other one comes between them. No caller goes on before the last one. */
+function scheduleTurns(): void {
+  const turns = waiting.splice(0);
+  let listeners: Listener[][];
+  setImmediate(() => {
+    listeners = EVENTS.map((event) => replaceListeners(event, [event === "unhandledRejection" ? tellOwner : ignore]));
+  });
+  for (const turn of turns) setImmediate(begin, turn);
+  setImmediate(() => {
+    running = undefined;
+    for (const [at, event] of EVENTS.entries()) replaceListeners(event, listeners[at] ?? []);
+    for (const { resolve } of turns) resolve();
+  });
+}
+
+function begin({ owner, wake }: Turn): void {
+  running = owner;
+  wake();
 }
 
 /** Whether the calling code was set off by a `settle` of this owner. */
