@@ -215,6 +215,18 @@ def test_the_fleet_moves_only_when_all_reach_the_cluster_and_then_a_machine_may_
     assert fleet.report(first)["faults"] == []
 
 
+def test_a_machine_resets_nothing_while_its_setup_is_removed(lab):
+    fleet = FileFleet(lab, count=1)
+    [machine] = fleet.machines
+    assert hosts_of(lab.client, 3) == {machine.number}  # the router now sends the address's packets to this machine
+    machine.kill()
+    machine.spawn(*machine.enter, lab.binary, "jlb", "clean", "--file", fleet.file, "--pins", lab.home / "pins")
+    while machine.pid:
+        with pytest.raises(OSError, match="timed out|No route to host"):
+            connect(lab.client, port=81, patience_s=0.001)
+    assert "quorate0" not in machine.shell("ip link show")
+
+
 def test_a_rule_for_local_addresses_that_an_operator_has_moved_stays_where_it_is(lab):
     fleet = FileFleet(lab, count=1)
     [machine] = fleet.machines

@@ -352,6 +352,10 @@ fn routes_in(family: &str, table: u32) -> BTreeMap<String, Option<String>> {
 
 /// Removes the TUN device with its addresses and routes, the rules, and the table of nftables.
 pub(crate) fn remove() -> anyhow::Result<()> {
+    // The addresses go first: without the rules, the kernel would reset the connections of other hosts.
+    if query(&format!("link show dev {TUN}")).is_ok() {
+        ip(&format!("link delete dev {TUN}"))?;
+    }
     for rule in query(&format!("-4 rule list preference {NEXT}"))? {
         if let Some(card) = rule["iif"].as_str().filter(|_| rule["action"] == "blackhole") {
             let _ = set(&format!("ipv4/conf/{card}/forwarding"), "0"); // the card may be gone
@@ -367,8 +371,5 @@ pub(crate) fn remove() -> anyhow::Result<()> {
         }
     }
     let _ = run("nft", &format!("delete table {NFT_TABLE}"), "", "nftables"); // most machines have none
-    if query(&format!("link show dev {TUN}")).is_ok() {
-        ip(&format!("link delete dev {TUN}"))?;
-    }
     Ok(())
 }
