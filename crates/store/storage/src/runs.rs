@@ -52,6 +52,7 @@ impl Shared {
 #[cfg(test)]
 mod tests {
     use std::fs;
+    use std::panic::{AssertUnwindSafe, catch_unwind};
     use std::path::Path;
     use std::time::Instant;
 
@@ -75,7 +76,9 @@ mod tests {
         for key in [&b"a"[..], b"z"] {
             table.insert(Bytes::from_static(key), Bytes::from(index.to_string()));
         }
-        table.checkpoint(index, Bytes::new());
+        // The store finds a failed merge on its own thread, at any moment, and then refuses a checkpoint by unwinding.
+        let outcome = catch_unwind(AssertUnwindSafe(|| table.checkpoint(index, Bytes::new())));
+        assert!(outcome.is_ok() || table.failure().is_some());
         until(|| table.stored() == Some(index) || table.failure().is_some());
     }
 
