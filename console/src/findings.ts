@@ -136,7 +136,8 @@ function ofFailingMachines({ failing_machines: machines = [] }: Cluster): Findin
 
 function ofUnservedQueues({ unserved_queues: queues = [] }: Cluster): Finding[] {
   if (queues.length === 0) return [];
-  const what = `No worker asks for tasks of ${listed(queues.map(({ activity }) => grantName(activity)))}`;
+  const names = new Set(queues.map(({ activity }) => grantName(activity)));
+  const what = `No worker asks for tasks of ${listed([...names])}`;
   const why = `A task has waited for ${duration(Math.max(...queues.map(({ age_ms }) => Number(age_ms))))}.`;
   // The queue of a workflow that is code is no activity.
   const code = queues.find(({ activity }) => activity.includes(":stateMachine:"));
@@ -162,8 +163,8 @@ function ofWorkflows({
     found.push({ severity: "warning", what, why: "That is kept for a while, and the log says why.", href: machines });
   }
   if (parked) {
-    const what = `${count(parked, "compensation")} ${parked === 1 ? "is" : "are"} parked`;
-    const why = "Work is half undone until a person decides.";
+    const what = `${count(parked, "execution")} ${parked === 1 ? "is" : "are"} parked`;
+    const why = "Work is half done, or half undone, until a person decides.";
     found.push({ severity: "warning", what, why, href: link("workflows", { view: "parked" }) });
   }
   if (stuck) {

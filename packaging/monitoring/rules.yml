@@ -151,7 +151,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} executions of {{ $labels.job }} are half undone and wait for a person. `quorate workflow list --status parked` says why, and what to do."
+          summary: "{{ $value }} executions of {{ $labels.job }} are parked and wait for a person. `quorate workflow list --status parked` says why, and what to do."
       - alert: QuorateExecutionStuck
         expr: max by (job) (quorate_workflow_executions_stuck{job=~"quorate.*"}) > 0
         for: 1m

@@ -119,7 +119,7 @@ def test_the_overview_leads_to_a_service_a_compensation_and_a_backup_that_need_h
         operator.do(f"target add web {HOST}:{free_port()}")
         operator.proxy()
         tab = visit(cluster[0].url)
-        expect(tab.link("1 compensation is parked")).to_have_attribute("href", "#/workflows?view=parked")
+        expect(tab.link("1 execution is parked")).to_have_attribute("href", "#/workflows?view=parked")
         expect(tab.link("The last backup of node 1 has failed")).to_have_attribute("href", "#/backups")
         tab.link("The service web has no healthy target").click()
         tab.shows("its health check fails")

@@ -74,7 +74,7 @@ def test_a_saga_is_followed_in_its_graph_until_a_person_has_ended_its_compensati
     expect(tab.row("first")).to_contain_text("'Charge (compensation)' failed")
     tab.page.get_by_label("Select first").check()
     tab.do("Skip")
-    tab.shows("No compensation is parked")
+    tab.shows("No execution is parked")
     tab.page.goto(f"{node.url}/console/#/workflows?execution=order:first")
     expect(tab.button("Charge: compensated")).to_be_visible()
     tab.link("Queues").click()

@@ -17,7 +17,7 @@ export type Query = Record<string, string | undefined>;
 export const STATUSES = ["running", "succeeded", "failed", "timed_out", "aborted"];
 const REDRIVABLE = ["failed", "timed_out", "aborted", "parked"];
 const CONCERNS: Record<string, { column: string; none: string } | undefined> = {
-  parked: { column: "Parked because", none: "No compensation is parked" },
+  parked: { column: "Parked because", none: "No execution is parked" },
   stuck: { column: "Stuck because", none: "No execution is stuck" },
 };
 const AGES: [string, string][] = [

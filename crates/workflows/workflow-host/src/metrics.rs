@@ -60,7 +60,7 @@ fn parts(arn: &str) -> [&str; 3] {
 
 fn put_cluster(counts: Counts, page: &mut Page) {
     page.gauge("quorate_workflow_executions_running", "Unfinished executions of the cluster.", counts.running);
-    let help = "Executions of the cluster whose compensation waits for a person.";
+    let help = "Executions of the cluster whose compensation or code waits for a person.";
     page.gauge("quorate_workflow_executions_parked", help, counts.parked);
     let help = "Executions of the cluster that have made no progress for `stuck_after_ms`.";
     page.gauge("quorate_workflow_executions_stuck", help, counts.stuck);

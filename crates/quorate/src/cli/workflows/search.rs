@@ -114,6 +114,7 @@ fn print_parked(service: &Service, answer: &Value) -> anyhow::Result<()> {
     service.print(answer, table(&["execution", "started", "parked because"], &answer["executions"], row))?;
     if service.output == Output::Text && answer["executions"][0].is_object() {
         aside(&advice("EXECUTION"));
+        aside("If code has parked it, deploy a build that mends that, and add `--build BUILD` to the redrive");
     }
     Ok(())
 }
