@@ -153,3 +153,53 @@ def test_show_names_the_error_of_a_step_that_is_tried_again(cluster):
     assert "last error Quorate.Unknown KeyError: 'typo' started" in " ".join(cluster[0].quorate("workflow", "show", f"{function.name}:run").split())
     function.report(task, output="1")
     assert "last error" not in cluster[0].quorate("workflow", "show", f"{function.name}:run")
+
+
+def test_a_worker_can_ask_for_decisions_alone(cluster):
+    function = Function(cluster, step("slow"), NOW)
+    [task] = function.exchange(decisionsOnly=True, maxTasks=64, waitMillis=10_000)["tasks"]
+    assert (task["activity"], task["code"]["kind"]) == (0, "decision")
+    assert function.exchange(decisionsOnly=True, maxTasks=64, waitMillis=200)["tasks"] == []
+    assert function.take("slow")["activity"] == 0
+
+
+def after_long_steps(cluster, count, unknown_at=None):
+    """A function whose steps each have an undo and 20 kB. Their states differ by turns, under one name."""
+
+    def reserve(number):
+        state = {"Type": "Task", "Resource": f"{ARN}:activity:reserve/step", "Compensate": {"Resource": f"{ARN}:activity:undo-{number % 2}/step"}}
+        state["Compensate"]["Unknown"] = "UNDO_ANYWAY"
+        return command("reserve", state, [number, "x" * (20_000 if number % 3 else 10)])
+
+    function = Function(cluster, reserve(0))
+    for number in range(count):
+        function.report(function.take("reserve"), **({"error": "Quorate.Unknown"} if number == unknown_at else {"output": str(number)}))
+        function.decide(outcomes=[number], commands=[reserve(number + 1) if number + 1 < count else NOW])
+    return function
+
+
+def test_any_number_of_steps_is_undone_in_order_also_across_a_restart(binary, folder):
+    cluster, count = Cluster(binary, folder, 1).up(), 90
+    function = after_long_steps(cluster, count, unknown_at=40)
+    assert function.handle.describe()["compensation"]["total"] == count
+    function.decide(outcomes=[count], end=CHOSEN)
+    for number in reversed(range(count)):
+        if number == 50:
+            cluster[0].kill()
+            cluster.up()
+        task = function.take(f"undo-{number % 2}")
+        asked, progress = json.loads(task["input"]), function.handle.describe()["compensation"]
+        assert (asked["arguments"][0], asked["result"]) == (number, None if number == 40 else number)
+        assert (progress["done"], progress["total"]) == (count - 1 - number, count)
+        function.report(task, output="null")
+    ended = until("it has ended", lambda: (it := function.handle.describe())["status"] == "FAILED" and it)
+    assert (ended["compensation"]["done"], ended["redriveStatus"]) == (count, "NOT_REDRIVABLE")
+
+
+def test_a_pivot_confirms_the_steps_that_have_left_the_record(cluster):
+    function = after_long_steps(cluster, 6)
+    function.decide(outcomes=[6], commands=[step("ship", Pivot=True)])
+    function.report(function.take("ship"), output="1")
+    function.decide(outcomes=[7], end=CHOSEN)
+    ended = function.handle.describe()
+    assert (ended["status"], ended.get("compensation")) == ("FAILED", None)

@@ -147,6 +147,10 @@ impl Generator<'_> {
                 .as_object_mut()
                 .expect("a state is an object")
                 .retain(|field, _| !["Catch", "ResultPath"].contains(&field.as_str()));
+            // Such a step fills a page of undos, and so leaves the record.
+            if state.get("Compensate").is_some() && self.one_in(2) {
+                state["Compensate"]["Parameters"]["padding"] = json!(".".repeat(4_096));
+            }
             commands.push((name, if self.one_in(4) { state } else { code::with_own_steps(&state) }));
         }
         Stage { commands, is_race, catches, locks }

@@ -86,8 +86,10 @@ impl Worker {
     async fn exchange(&self, reports: Vec<Value>, tasks_max: usize) -> Option<Vec<Value>> {
         let world = &self.world;
         let builds = code::builds(&world.state().functions);
+        let is_full = !builds.is_empty() && !reports.is_empty() && world.one_in(8);
         let request = json!({
             "reports": reports, "activities": [activity()], "builds": builds, "maxTasks": tasks_max, "waitMillis": 60_000,
+            "decisionsOnly": is_full,
         });
         let mishap = world.state().mishap(Way::Call, "an exchange");
         match mishap {

@@ -166,3 +166,8 @@ fn a_signal_that_is_lost_with_a_cancelled_wait_is_refuted() {
         Mutant::Interpreter(|execution| execution.breaking(Rule::DropsCancelledSignals)),
     );
 }
+
+#[test]
+fn a_compensation_that_forgets_the_steps_in_the_spool_is_refuted() {
+    assert_refuted(Guarantee::Steps, Mutant::Interpreter(|execution| execution.breaking(Rule::ForgetsSpooledUndos)));
+}

@@ -182,6 +182,7 @@ impl Calls {
                 return Ok(tasks.read(invocation, reading).await);
             }
             Call::ReadFailures { run, from } => caller.spool(run).failures(from).await?,
+            Call::ReadUndos { run, page } => caller.spool(run).undos(page).await?,
             Call::Export(export) => {
                 let spool = Spool { counts: export.counts, ..caller.spool(export.run) };
                 let (resource, parameters) = (export.resource.clone(), export.arguments.clone());

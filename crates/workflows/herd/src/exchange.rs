@@ -56,7 +56,8 @@ pub struct Exchange {
     pub user: Option<String>,
     /// What has become of tasks.
     pub reports: Vec<Report>,
-    /// The ARNs of the activities whose tasks the worker does, and the queues of the builds that it serves.
+    /// The ARNs of the activities whose tasks the worker does, and the queues of the builds that it serves. A decision counts only beside the
+    /// queue of its build's decisions.
     pub activities: Vec<String>,
     /// How many tasks it has room for.
     pub tasks_max: usize,
@@ -455,7 +456,7 @@ impl Report {
 impl Claimant {
     /// Rule 6. An author without a name has no rights while authentication is on.
     fn permit(&self, decision: &Arc<Decision>, record: &Record) -> Result<Arc<Decision>, &'static str> {
-        if !self.activities.contains(&record.execution.queue_of_build(&decision.build)) {
+        if !self.activities.contains(&record.execution.queue_of_decisions(&decision.build)) {
             return Err("A worker has sent a decision for a build that its request does not list.");
         }
         if record.author.is_some() && record.author != self.user {

@@ -7,7 +7,7 @@
 //! | `b` execution, hash | a part: a large text that its record names |
 //! | `a` execution | its agenda, until it has ended and has no calls left |
 //! | `h` execution, id of the last event | events of one step, one line each |
-//! | `i` execution, run, shelf, number | an entry of the spool: the result of a map run's child, a child that failed, or a decision of code |
+//! | `i` execution, run, shelf, number | an entry of the spool: the result of a map run's child, a child that failed, or a decision or a page of undos of code |
 //! | `l` group, start time (descending), execution | its summary, while its record has a version before the third |
 //! | `t` group, start time (descending), execution | its summary, from the third version on |
 //! | `v` group, status, whether redriven, start time (descending), execution | nothing; one for each key `t` |

@@ -2,10 +2,11 @@
 //! memory: a write for each poll would double the cost of an idle worker.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quorate_states_language::execution::DECISIONS_SUFFIX;
 use quorate_states_language::time::Millis;
 
 use crate::board::{Backlog, Board};
@@ -82,9 +83,11 @@ impl Pollers {
 
     /// The builds of a state machine for whose workers tasks wait.
     #[must_use]
-    pub fn awaited_builds(&self, machine_arn: &str) -> Vec<String> {
-        let build =
-            |backlog: &Backlog| Some(backlog.activity_arn.strip_prefix(machine_arn)?.strip_prefix('/')?.to_owned());
+    pub fn awaited_builds(&self, machine_arn: &str) -> BTreeSet<String> {
+        let build = |backlog: &Backlog| {
+            let queue = backlog.activity_arn.strip_prefix(machine_arn)?.strip_prefix('/')?;
+            Some(queue.strip_suffix(DECISIONS_SUFFIX).unwrap_or(queue).to_owned())
+        };
         self.board.backlogs().values().filter_map(build).collect()
     }
 

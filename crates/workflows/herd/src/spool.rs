@@ -19,7 +19,7 @@ const LARGE_ENTRY_BYTES: usize = 32 << 10;
 /// A step takes no further failures back once it has so many bytes of them.
 const FAILURE_BYTES_MAX: usize = 128 << 10;
 
-/// The spool of one map run.
+/// The spool of one map run, or of one run of a function.
 pub struct Spool {
     pub(crate) shard: Shard,
     pub(crate) execution: Id,
@@ -78,6 +78,12 @@ impl Spool {
             }
         }
         Ok(entries.into())
+    }
+
+    /// A page of the steps that code may have to undo. Only a call that is out of date finds none.
+    pub(crate) async fn undos(&self, page: u64) -> Result<Value, Error> {
+        let entry = self.shard.get(&layout::spool_entry(self.execution, self.run, Shelf::Undos as u8, page)).await?;
+        Ok(entry.map(|entry| String::from_utf8_lossy(&entry.value).into_owned()).into())
     }
 
     fn span(&self, shelf: Shelf, from: u64) -> Span {

@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 
 use crate::definition::Resource;
 use crate::execution::{
-    Basis, Call, CallFailure, Decision, Execution, Input, Signal, Spooled, Start, Status, Step, TaskId, Version,
+    Basis, Call, CallFailure, Decision, Execution, Input, KnownStates, Shelf, Signal, Spooled, Start, Status, Step,
+    TaskId, Version,
 };
 use crate::time::Millis;
 use crate::{Definition, Host};
@@ -41,6 +42,7 @@ pub struct TestEngine<'h> {
 struct Tested {
     execution: Execution,
     journal: Vec<String>,
+    undos: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -140,7 +142,7 @@ impl<'h> TestEngine<'h> {
             ..Start::default()
         };
         let execution = Execution::start(start, &mut step(definition, self.now, self.host));
-        self.executions.push(Tested { execution, journal: Vec::new() });
+        self.executions.push(Tested { execution, journal: Vec::new(), undos: Vec::new() });
         Some(arn)
     }
 
@@ -239,6 +241,7 @@ impl<'h> TestEngine<'h> {
                 self.fence += 1;
                 json!({"Fence": self.fence})
             }
+            Call::ReadUndos { page, .. } => self.executions[at].undos.get(page as usize)?.as_str().into(),
             Call::Unlock { owner, .. } => {
                 self.locks.retain(|_, holder| *holder != (at, owner));
                 Value::Null
@@ -255,7 +258,8 @@ impl<'h> TestEngine<'h> {
         let execution = &self.executions.get(at).ok_or("there is no such task")?.execution;
         let (is_call, receipt) =
             (execution.call(task).is_some(), if decision.is_some() { "decided" } else { "accepted" });
-        let input = match (decision.as_deref().map(Decision::parse), output) {
+        let decision = decision.map(|text| Decision::parse(&text, &mut KnownStates::default()));
+        let input = match (decision, output) {
             (Some(Ok(decision)), _) => Input::Decide { basis: Basis::Task(task), decision: Arc::new(decision) },
             (Some(Err(why)), _) => Input::Fail { task, error: None, cause: Some(why) },
             (None, Some(output)) if is_call => Input::Returned { task, outcome: Ok(crate::json::parse(&output)?) },
@@ -280,13 +284,14 @@ impl<'h> TestEngine<'h> {
 
     /// Returns whether the input has applied.
     fn apply(&mut self, at: usize, input: Input) -> bool {
-        let Tested { execution, journal } = &mut self.executions[at];
+        let Tested { execution, journal, undos } = &mut self.executions[at];
         let definition = &self.definitions[&execution.started_with().machine_name];
         let is_applied = execution.on(input, &mut step(definition, self.now, self.host)).is_ok();
         for change in execution.take_spooled() {
             match change {
+                Spooled::Entry { shelf: Shelf::Undos, entry, .. } => undos.extend(entry),
                 Spooled::Entry { entry, .. } => journal.extend(entry),
-                Spooled::Clear(_) => journal.clear(),
+                Spooled::Clear(_) => (*journal, *undos) = Default::default(),
             }
         }
         is_applied

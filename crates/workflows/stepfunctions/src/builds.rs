@@ -63,7 +63,7 @@ impl Api {
                 let members = json!({"stateMachineArn": machine.text, "definition": definition});
                 self.update_machine(&Request::of(members), caller).await?;
             }
-            adopted = self.herd.pollers.awaited_builds(machine.text);
+            adopted.extend(self.herd.pollers.awaited_builds(machine.text));
             adopted.retain(|awaited| !builds.iter().filter(is_here).any(|build| build.name == *awaited));
             adopted.truncate(BUILDS_MAX);
         }

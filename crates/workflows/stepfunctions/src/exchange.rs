@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use quorate_herd::{Assignment, Exchange, Exchanged, Progress, Receipt, Report};
+use quorate_herd::{Claimed, Exchange, Exchanged, Progress, Receipt, Report};
 use quorate_states_language::definition::is_build;
-use quorate_states_language::execution::Decision;
+use quorate_states_language::execution::{DECISIONS_SUFFIX, Decision};
 use serde_json::{Value, json};
 
 use crate::arn::{ACTIVITY, Arn, MACHINE};
@@ -43,31 +43,60 @@ impl Api {
         }
         let mut reports = Vec::new();
         for members in request.list("reports") {
-            reports.push(with_decision(report(members)?, members["decision"].as_str(), caller).await);
+            reports.push(self.with_decision(report(members)?, members["decision"].as_str(), caller).await);
         }
         // A busy worker is spared these reads. It learns of a deletion when it next has nothing to report.
         let missing = if reports.is_empty() { self.missing(&activities).await? } else { Vec::new() };
         if let Some(first) = activities.first().filter(|_| missing.len() == activities.len() && builds.is_empty()) {
             self.activity(first).await?;
         }
-        let activities = [activities, builds].concat();
-        let tasks_max = if activities.is_empty() { 0 } else { request.number("maxTasks").unwrap_or(1) };
+        // Each queue comes with the place of its activity or build in the request.
+        let all = activities.iter().chain(&builds).map(|arn| (*arn).to_owned()).enumerate();
+        let decisions = (activities.len()..).zip(builds.iter().map(|arn| [*arn, DECISIONS_SUFFIX].concat()));
+        let (places, queues): (Vec<_>, Vec<_>) =
+            if request.is_true("decisionsOnly") { decisions.unzip() } else { all.chain(decisions).unzip() };
+        let tasks_max = if queues.is_empty() { 0 } else { request.number("maxTasks").unwrap_or(1) };
         let exchange = Exchange {
             worker: request.owned("workerName"),
             user: caller.user(),
             reports,
-            activities: activities.into_iter().map(str::to_owned).collect(),
+            activities: queues,
             tasks_max: tasks_max as usize,
             wait: Duration::from_millis(request.number("waitMillis").unwrap_or(0)),
         };
         let Exchanged { receipts, assignments } = self.herd.exchanges.exchange(exchange).await;
         let mut answer = json!({});
         answer["receipts"] = receipts.into_iter().map(name_of).collect();
-        answer["tasks"] = assignments.into_iter().map(task).collect();
+        answer["tasks"] = assignments.into_iter().map(|it| task(places[it.activity], it.task)).collect();
         if !missing.is_empty() {
             answer["missing"] = missing.into();
         }
         Ok(answer.to_string())
+    }
+
+    /// A decision that cannot count fails its decision task, which parks the execution. Beside a result, it is left out.
+    async fn with_decision(&self, report: Report, text: Option<&str>, caller: &dyn Caller) -> Report {
+        let Some(text) = text else { return report };
+        match (self.permitted_decision(text, caller).await, &report.progress) {
+            (Ok(decision), _) => Report { decision: Some(Arc::new(decision)), ..report },
+            (Err(why), Progress::Running) => {
+                Report { progress: Progress::Failed { error: None, cause: Some(why) }, ..report }
+            }
+            (Err(_), _) => report,
+        }
+    }
+
+    async fn permitted_decision(&self, text: &str, caller: &dyn Caller) -> Result<Decision, String> {
+        let parsed = Decision::parse(text, &mut *self.known_states.lock().await);
+        let decision = parsed.map_err(|why| format!("The code has made a decision that is not valid: {why}."))?;
+        let activities: BTreeSet<_> = decision.states.iter().flat_map(|state| state.activities()).collect();
+        for arn in activities {
+            let name = arn.split_once(":activity:").map(|(_, name)| name);
+            if !caller.may(Need::Activity(Right::Run, name)).await {
+                return Err(format!("The user of its worker may not run the activity {arn}."));
+            }
+        }
+        Ok(decision)
     }
 
     /// The places of the activities that do not exist.
@@ -94,31 +123,6 @@ fn report(members: &Value) -> Result<Report, Exception> {
     Ok(Report { token: text("taskToken").unwrap_or_default(), progress, decision: None })
 }
 
-/// A decision that cannot count fails its decision task, which parks the execution. Beside a result, it is left out.
-async fn with_decision(report: Report, text: Option<&str>, caller: &dyn Caller) -> Report {
-    let Some(text) = text else { return report };
-    match (permitted_decision(text, caller).await, &report.progress) {
-        (Ok(decision), _) => Report { decision: Some(Arc::new(decision)), ..report },
-        (Err(why), Progress::Running) => {
-            Report { progress: Progress::Failed { error: None, cause: Some(why) }, ..report }
-        }
-        (Err(_), _) => report,
-    }
-}
-
-async fn permitted_decision(text: &str, caller: &dyn Caller) -> Result<Decision, String> {
-    let decision =
-        Decision::parse(text).map_err(|why| format!("The code has made a decision that is not valid: {why}."))?;
-    let activities: BTreeSet<_> = decision.commands.iter().flat_map(|command| command.state.activities()).collect();
-    for arn in activities {
-        let name = arn.split_once(":activity:").map(|(_, name)| name);
-        if !caller.may(Need::Activity(Right::Run, name)).await {
-            return Err(format!("The user of its worker may not run the activity {arn}."));
-        }
-    }
-    Ok(decision)
-}
-
 /// The name of the state machine in `ARN/BUILD`.
 fn machine_of_build(arn: &str) -> Result<&str, Exception> {
     match Arn::parse(arn, &[MACHINE])? {
@@ -140,7 +144,7 @@ fn name_of(receipt: Receipt) -> &'static str {
     }
 }
 
-fn task(Assignment { activity, task }: Assignment) -> Value {
+fn task(activity: usize, task: Claimed) -> Value {
     let mut item = json!({
         "activity": activity,
         "taskToken": task.token,

@@ -69,6 +69,7 @@ use futures_util::future::BoxFuture;
 use quorate_herd::time::sleep;
 use quorate_herd::{Concern, Herd, Invocation};
 use quorate_states_language::execution::CallFailure;
+use quorate_states_language::execution::KnownStates;
 use quorate_states_language::{Definition, ResultCheck};
 use serde_json::Value;
 use tokio::sync::{Mutex, Semaphore};
@@ -101,6 +102,7 @@ pub struct Api {
     state_tests: Arc<Semaphore>,
     sources: Arc<OnceLock<Arc<dyn Sources>>>,
     failing_triggers: Arc<AtomicU64>,
+    known_states: Arc<Mutex<KnownStates>>,
 }
 
 /// The sender of a request.
@@ -164,6 +166,7 @@ impl Api {
             state_tests: Arc::new(Semaphore::new(definitions::STATE_TESTS_MAX)),
             sources: Arc::default(),
             failing_triggers: Arc::default(),
+            known_states: Arc::default(),
         }
     }
 

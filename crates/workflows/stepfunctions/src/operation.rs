@@ -237,7 +237,7 @@ operations! {
         ExchangeTasks: [
             optional("reports", List(0, exchange::REPORTS_MAX, &REPORT)), optional("activities", List(0, exchange::ACTIVITIES_MAX, &ARN)),
             optional("maxTasks", Integer(0, exchange::TASKS_MAX)), optional("waitMillis", Integer(0, exchange::WAIT_MILLIS_MAX)),
-            optional("workerName", NAME), optional("builds", List(0, exchange::ACTIVITIES_MAX, &ARN)),
+            optional("workerName", NAME), optional("builds", List(0, exchange::ACTIVITIES_MAX, &ARN)), optional("decisionsOnly", Boolean),
         ],
         FindExecutions: [
             ANY_MACHINE, ANY_MAP_RUN, NAME_PART, NAME_PREFIX, NAME_EXACT, SINCE, UNTIL, ERROR, LABELS, PAGE_SIZE, PAGE_TOKEN,

@@ -114,6 +114,7 @@ impl Execution {
         }
         let operation_id = branch.operation_id.clone().unwrap_or_default();
         let (resource, arguments) = match &branch.phase {
+            Phase::Unspooling(_) => return self.undos_call(),
             Phase::Locking => return Some(Call::Lock { name: branch.lock.as_ref()?.name.clone(), owner: task }),
             Phase::Beginning { affects, attempt, .. } => {
                 let arguments = value(&attempt.arguments);
@@ -171,7 +172,8 @@ impl Execution {
     /// The same without the input and the output, which may be large.
     pub fn describe_briefly(&self) -> Description {
         let end = self.end.as_ref();
-        let active = self.branches.iter().filter(|(id, it)| !matches!(it.phase, Phase::Halted) && !self.decides(**id));
+        let is_in_state = |branch: &Branch| !matches!(branch.phase, Phase::Halted | Phase::Unspooling(_));
+        let active = self.branches.iter().filter(|(id, branch)| is_in_state(branch) && !self.decides(**id));
         let active_states: BTreeSet<&str> = active.map(|(_, branch)| branch.state.as_str()).collect();
         Description {
             start: Start { input: String::new(), ..self.start.clone() },

@@ -106,6 +106,8 @@ pub(super) enum Phase {
         #[serde(default, skip_serializing_if = "is_default")]
         redrives: bool,
     },
+    /// A page of operations that it has to undo. From the fourth version on.
+    Unspooling(TaskId),
     /// A redrive.
     Halted,
 }
@@ -316,7 +318,7 @@ impl Branch {
     pub fn call(&self) -> Option<TaskId> {
         match &self.phase {
             Phase::Locking => self.lock.as_ref().map(|lock| lock.owner),
-            Phase::Beginning { call, .. } | Phase::Delegating { call, .. } => Some(*call),
+            Phase::Beginning { call, .. } | Phase::Delegating { call, .. } | Phase::Unspooling(call) => Some(*call),
             Phase::Reading(transfer) | Phase::Writing(transfer) => Some(transfer.call),
             Phase::Attempting(attempt) => match attempt.stage {
                 Stage::Calling => Some(attempt.task),

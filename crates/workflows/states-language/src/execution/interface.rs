@@ -385,6 +385,13 @@ pub enum Call {
         /// The least number of a child.
         from: u64,
     },
+    /// Returns an entry of [`Shelf::Undos`](super::Shelf::Undos) as a string, or null if there is none.
+    ReadUndos {
+        /// The number of the function's run in the spool.
+        run: u64,
+        /// The number of the entry.
+        page: u64,
+    },
     /// Writes the results of a map run to S3.
     Export(Box<Export>),
     /// Registers an operation that has `OperationId` or `Affects` in the cluster's table. Waits while a serial resource

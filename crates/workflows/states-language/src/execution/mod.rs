@@ -75,7 +75,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::branch::Limits;
 use self::branch::{Branch, BranchId, Chore, Text, is_default};
 pub use self::code::{
-    COMMANDS_MAX, CodeTask, Command, DECISION_BYTES_MAX, Decision, Journal, SHOWN_BYTES_MAX, TaskKind,
+    COMMANDS_MAX, CodeTask, DECISION_BYTES_MAX, DECISIONS_SUFFIX, Decision, Journal, KnownStates, SHOWN_BYTES_MAX,
+    TaskKind,
 };
 use self::code::{Code, States};
 use self::compensation::Compensation;
@@ -249,6 +250,9 @@ impl Execution {
             Input::Decide { basis, decision } => return self.on_decision(basis, &decision, step),
             input => input,
         };
+        if let Input::Returned { task, outcome: Ok(answer) } = &input {
+            self.unspool_undos(*task, answer);
+        }
         let may_park = self.is_parked() || matches!(input, Input::Park { .. });
         let states = self.declared_states();
         let mut run = Run::new(self, step, &states);

@@ -37,4 +37,6 @@ pub enum Mutant {
     TakesAnyDecision,
     /// A signal is lost if code cancels its wait before it has seen the signal.
     DropsCancelledSignals,
+    /// Steps of code that have left the record are not undone.
+    ForgetsSpooledUndos,
 }

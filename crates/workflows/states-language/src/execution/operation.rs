@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::branch::{Attempt, BranchId, Errand, Text, Timeouts, is_default, stored_bytes, text, value};
+use super::code::Pages;
 use super::fault::{DATA_LIMIT_EXCEEDED, Fault, RUNTIME};
 use super::flow::Frame;
 use super::run::{Extra, Run};
@@ -87,11 +88,20 @@ pub(super) enum Undo {
     },
     /// The arguments could not be evaluated, for this reason.
     Flawed(String),
+    /// The entry stands for finished operations of code that lie in the spool. From the fourth version on.
+    Spooled(Pages),
 }
 
 impl Operation {
     pub fn is_in_doubt(&self) -> bool {
         self.sent.as_ref().is_some_and(|sent| sent.doubt.is_some())
+    }
+
+    pub fn pages(&self) -> Option<&Pages> {
+        match &self.undo {
+            Some(Undo::Spooled(pages)) => Some(pages),
+            _ => None,
+        }
     }
 
     pub fn visit_texts(&mut self, visit: &mut dyn FnMut(&mut Text)) {
@@ -103,12 +113,13 @@ impl Operation {
         }
     }
 
-    fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         let sent =
             self.sent.iter().flat_map(|sent| sent.variables.values().chain(&sent.input).chain([&sent.arguments]));
         let undo = self.undo.as_ref().map_or(0, |undo| match undo {
             Undo::Armed { arguments, .. } => stored_bytes(arguments),
             Undo::Flawed(reason) => stored_bytes(reason),
+            Undo::Spooled(_) => 0,
         });
         let names = self.id.len() + self.name.len() + self.role_arn.as_ref().map_or(0, String::len);
         ENTRY_BYTES + names + undo + sent.map(|text| stored_bytes(text)).sum::<usize>()

@@ -158,6 +158,7 @@ impl<'r, 's> Run<'r, 's> {
             Phase::Reading(_) => self.on_read(id, outcome),
             Phase::Forking | Phase::Joining => self.on_fed(id, outcome),
             Phase::Writing(_) => self.on_written(id, outcome),
+            Phase::Unspooling(_) => self.choose_next(id),
             Phase::Delegating { .. } => self.on_child_ended(id, outcome),
             _ => self.on_called(id, outcome),
         }
@@ -169,6 +170,7 @@ impl<'r, 's> Run<'r, 's> {
         if !self.execution.is_queued() {
             self.take_turns();
         }
+        self.spool_undos();
         self.execution.forget_states();
         if self.step.version >= Version::THIRD {
             self.execution.pack();

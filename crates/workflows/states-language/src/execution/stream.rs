@@ -87,6 +87,8 @@ pub enum Shelf {
     Failed = 1,
     /// The decisions of a workflow that is code. Such an execution has no map runs, and numbers the runs of its function instead.
     Journal = 2,
+    /// Pages of the steps that such a workflow may have to undo.
+    Undos = 3,
 }
 
 /// A change of the spool, which the engine must commit with its step.

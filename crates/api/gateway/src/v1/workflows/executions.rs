@@ -73,7 +73,7 @@ routes! {
             UNTIL,
             ERROR,
             LABEL,
-            query("status", "`parked` are running executions whose compensation waits for a person, and `stuck` those that have made no progress for \
+            query("status", "`parked` are running executions whose compensation or code waits for a person, and `stuck` those that have made no progress for \
                 `stuck_after_ms`.").one_of(&["running", "succeeded", "failed", "timed_out", "aborted", "parked", "stuck"]),
             LIMIT,
             PAGE_TOKEN,
@@ -307,6 +307,7 @@ shapes! {
         reason[?]: String,
         done[?]: u32,
         total[?]: u32,
+        /// Of a long workflow that is code, only those that are undone next, or were undone last.
         operations[?]: Vec<CompensatedOperation>,
         failing[?]: FailingUndo,
         endsAs[?]: String = ["RUNNING", "SUCCEEDED", "FAILED", "TIMED_OUT", "ABORTED"],

@@ -143,6 +143,8 @@ shapes! {
         activities[?]: Vec<String>,
         /// Each is `WORKFLOW/BUILD`, and needs the right to change that workflow.
         builds[?]: Vec<String>,
+        /// Takes only the decision tasks of the builds.
+        decisionsOnly[?]: bool,
         maxTasks[?]: u32,
         /// How long to wait for a task. A request with reports never waits.
         waitMillis[?]: u32,

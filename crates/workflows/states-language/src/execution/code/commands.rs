@@ -12,14 +12,15 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 
 use serde_json::json;
 
 use super::decision::Ending;
-use super::{COMMANDS_MAX, Code, Command, Decision, Outcome};
-use crate::definition::Kind;
+use super::{COMMANDS_MAX, Code, Decision, Outcome};
+use crate::definition::{Declared, Kind};
 use crate::execution::branch::{Branch, BranchId, Phase, ROOT, Stage, Text, text};
 use crate::execution::event::Details;
 use crate::execution::fault::{Fault, Origin, RUNTIME};
@@ -42,8 +43,7 @@ impl Execution {
         if flaw.is_some() && matches!(basis, Basis::Result(_)) {
             return Err(Refusal::TaskGone); // the decision task will bring the same, and park
         }
-        let names =
-            if flaw.is_none() && decision.end.is_none() { self.declare(&decision.commands) } else { Vec::new() };
+        let names = if flaw.is_none() && decision.end.is_none() { self.declare(decision) } else { Vec::new() };
         let states = self.declared_states();
         let mut run = Run::new(self, step, &states);
         match flaw {
@@ -85,27 +85,16 @@ impl Execution {
         if fork.running.iter().filter(stays).count() + decision.commands.len() > COMMANDS_MAX {
             return Some(format!("more than {COMMANDS_MAX} commands would be open"));
         }
-        let has_undo =
-            |command: &&Command| matches!(&command.state.state.kind, Kind::Task(it) if it.compensate.is_some());
-        let undoable = decision.commands.iter().find(has_undo).filter(|_| self.has_pivoted)?;
+        let has_undo = |it: &Arc<Declared>| matches!(&it.state.kind, Kind::Task(task) if task.compensate.is_some());
+        let undoable = &decision.commands[decision.states.iter().position(has_undo).filter(|_| self.has_pivoted)?];
         Some(format!("'{}' has an undo, but comes after the pivot, from which on nothing is undone", undoable.name))
     }
 
-    /// Stores the states of commands, and returns their names. A name that another state has gets the command's number.
-    fn declare(&mut self, commands: &[Command]) -> Vec<String> {
+    /// Stores the states of commands, and returns their names.
+    fn declare(&mut self, decision: &Decision) -> Vec<String> {
         let code = self.code_mut();
-        let name_of = |(number, Command { name, state, .. }): (u64, &Command)| {
-            let is_free = |name: &str| {
-                name != crate::definition::CODE_STATE && code.states.get(name).is_none_or(|it| it.text == state.text)
-            };
-            let mut name = name.clone();
-            while !is_free(&name) {
-                name = format!("{name} #{number}");
-            }
-            code.states.insert(name.clone(), state.clone());
-            name
-        };
-        (code.commands..).zip(commands).map(name_of).collect()
+        let commands = (code.commands..).zip(&decision.commands).zip(&decision.states);
+        commands.map(|((number, command), state)| code.declare(&command.name, state, number)).collect()
     }
 }
 

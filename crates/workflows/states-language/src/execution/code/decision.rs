@@ -1,6 +1,7 @@
 //! What a worker's function has done since its last decision, and what the journal keeps of that. Both are JSON, and the names are
 //! a protocol and a stored format.
 
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
@@ -19,6 +20,8 @@ pub const DECISION_BYTES_MAX: usize = 1 << 20;
 pub const SHOWN_BYTES_MAX: usize = 64 << 10;
 const ID_BYTES_MAX: usize = 64;
 const NAME_CHARS_MAX: usize = 64;
+/// How many states of commands a node keeps parsed.
+const KNOWN_STATES_MAX: usize = 512;
 
 /// See the module. Commands are numbered from 0, in the order of all decisions of a run.
 #[derive(Clone, Debug, Deserialize)]
@@ -40,7 +43,10 @@ pub struct Decision {
     pub(super) cancels: Vec<u64>,
     /// What it asks for.
     #[serde(default)]
-    pub commands: Vec<Command>,
+    pub(super) commands: Vec<Command>,
+    /// The state of each command, parsed.
+    #[serde(skip)]
+    pub states: Vec<Arc<Declared>>,
     /// It has further commands, for which this decision had no room.
     #[serde(default)]
     pub(super) more: bool,
@@ -52,13 +58,16 @@ pub struct Decision {
 /// A state that the engine is to carry out.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Command {
-    pub(super) name: String,
-    /// The state.
-    pub state: Arc<Declared>,
-    /// JSON.
-    pub(super) input: String,
+pub(super) struct Command {
+    pub name: String,
+    /// Both are JSON.
+    state: String,
+    pub input: String,
 }
+
+/// The states of recent commands, by their texts. A program sends the same few again and again.
+#[derive(Default)]
+pub struct KnownStates(BTreeMap<String, Arc<Declared>>);
 
 /// How a function has ended.
 #[derive(Clone, Debug, Deserialize)]
@@ -101,22 +110,37 @@ impl Outcome {
     }
 }
 
+impl KnownStates {
+    fn parse(&mut self, text: &str) -> Result<Arc<Declared>, String> {
+        if let Some(state) = self.0.get(text) {
+            return Ok(Arc::clone(state));
+        }
+        let state = Arc::new(Declared::try_from(text.to_string())?);
+        if self.0.len() >= KNOWN_STATES_MAX {
+            self.0.clear();
+        }
+        self.0.insert(text.into(), Arc::clone(&state));
+        Ok(state)
+    }
+}
+
 impl Decision {
     /// Reads a decision, and checks all that does not depend on its execution.
     ///
     /// # Errors
     /// What is wrong with it.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let decision: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    pub fn parse(text: &str, known: &mut KnownStates) -> Result<Self, String> {
+        let mut decision: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
         if !(1..=ID_BYTES_MAX).contains(&decision.id.len()) {
             return Err(format!("its id has 1 to {ID_BYTES_MAX} bytes"));
         }
         check_build(&decision.build)?;
-        for Command { name, input, .. } in &decision.commands {
+        for Command { name, state, input } in &decision.commands {
             if !(1..=NAME_CHARS_MAX).contains(&name.chars().count()) || name.chars().any(char::is_control) {
                 return Err(format!("a command's name has 1 to {NAME_CHARS_MAX} characters, unlike '{name:.80}'"));
             }
             check_data(input, DATA_BYTES_MAX, || format!("the input of '{name}'"))?;
+            decision.states.push(known.parse(state)?);
         }
         if let Some(state) = &decision.state {
             check_data(state, SHOWN_BYTES_MAX, || "the state that it shows".into())?;

@@ -20,6 +20,7 @@
 //! | `decision` | what a worker sends, and what the journal keeps |
 //! | `commands` | takes a decision, and follows its commands to their outcomes |
 //! | `tasks` | the decision task, and what else workers learn of the execution |
+//! | `undos` | keeps finished steps with an undo outside the record |
 //!
 //! Rejected: a journal in the order in which outcomes arrive. A worker could not know that order before its commit, so each step would
 //! take two. Source: Azure's Durable Functions for replay, and Temporal for builds.
@@ -27,8 +28,10 @@
 mod commands;
 mod decision;
 mod tasks;
+mod undos;
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -36,11 +39,12 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use self::decision::Outcome;
-pub use self::decision::{Command, DECISION_BYTES_MAX, Decision, SHOWN_BYTES_MAX};
-pub use self::tasks::{CodeTask, Journal, TaskKind};
+pub use self::decision::{DECISION_BYTES_MAX, Decision, KnownStates, SHOWN_BYTES_MAX};
+pub use self::tasks::{CodeTask, DECISIONS_SUFFIX, Journal, TaskKind};
+pub(super) use self::undos::Pages;
 use super::Execution;
 use super::branch::{Text, is_default};
-use crate::definition::Declared;
+use crate::definition::{CODE_STATE, Declared};
 
 /// How many commands of one execution can be open.
 pub const COMMANDS_MAX: usize = 1000;
@@ -83,9 +87,25 @@ pub(super) struct Code {
     /// How many events belong to earlier runs, and are removed.
     #[serde(default, skip_serializing_if = "is_default")]
     forgotten_events: u64,
+    /// How many pages of operations this run has put into the spool, and how many operations were undone before the last one was read.
+    #[serde(default, skip_serializing_if = "is_default")]
+    undo_pages: u64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    undone: usize,
 }
 
 impl Code {
+    /// Stores a state, and returns its name. A name that another state has gets the number.
+    fn declare(&mut self, name: &str, state: &Arc<Declared>, number: u64) -> String {
+        let is_free = |name: &str| name != CODE_STATE && self.states.get(name).is_none_or(|it| it.text == state.text);
+        let mut name = String::from(name);
+        while !is_free(&name) {
+            name = format!("{name} #{number}");
+        }
+        self.states.insert(name.clone(), Arc::clone(state));
+        name
+    }
+
     pub fn visit_texts(&mut self, visit: &mut dyn FnMut(&mut Text)) {
         self.unseen.iter_mut().flat_map(|outcome| outcome.output.iter_mut().chain(&mut outcome.cause)).for_each(visit);
     }

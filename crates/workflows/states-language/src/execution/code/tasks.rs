@@ -1,4 +1,5 @@
-//! The tasks of a build's workers. They all wait in one queue, which has the ARN of the state machine and then `/BUILD`.
+//! The tasks of a build's workers. They wait in a queue that has the ARN of the state machine and then `/BUILD`. Decisions have a second
+//! queue, so that a worker whose places all hold steps can still ask for them: a decision may be what cancels those steps.
 //!
 //! The decision task is the attempt of the root. It has claims and heartbeats as any task, but no events: a history shows only what the
 //! function has asked for. When its worker falls silent it is offered again, and when its worker lets it fail, the execution parks.
@@ -16,6 +17,8 @@ use crate::execution::compensation::Purpose;
 use crate::execution::run::Run;
 use crate::execution::{Execution, TaskId};
 
+/// Follows the name of a build's queue in that of the queue of its decisions.
+pub const DECISIONS_SUFFIX: &str = "/decisions";
 /// What the attempt of a decision task calls.
 const DECISION: &str = "decision/step";
 /// How long a worker may be silent about a decision task.
@@ -82,15 +85,16 @@ impl Execution {
         self.code.as_ref().is_some_and(|code| code.last == id)
     }
 
-    /// The queue of the workers of one of its builds.
-    pub fn queue_of_build(&self, build: &str) -> String {
-        [&self.start.machine_arn, "/", build].concat()
+    /// The queue of the decisions that one of its builds makes.
+    pub fn queue_of_decisions(&self, build: &str) -> String {
+        [&self.start.machine_arn, "/", build, DECISIONS_SUFFIX].concat()
     }
 
     /// The queue in which a task of this activity waits.
     pub(in crate::execution) fn queue_of(&self, activity_arn: &str) -> String {
         match self.build() {
-            Some(build) if activity_arn.ends_with(STEP_SUFFIX) => self.queue_of_build(build),
+            Some(build) if activity_arn == DECISION => self.queue_of_decisions(build),
+            Some(build) if activity_arn.ends_with(STEP_SUFFIX) => [&self.start.machine_arn, "/", build].concat(),
             _ => activity_arn.into(),
         }
     }

@@ -49,7 +49,7 @@ pub(super) struct Compensation {
     /// How the execution ends afterwards.
     end: End,
     pub branch: BranchId,
-    /// What the branch does, and to which entry of the ledger. `None` while it waits for children.
+    /// What the branch does, and to which entry of the ledger. `None` while it waits for children or for the spool.
     #[serde(default, skip_serializing_if = "is_default")]
     current: Option<(Purpose, usize)>,
     /// Why a person is needed.
@@ -105,7 +105,7 @@ impl Run<'_, '_> {
     }
 
     /// Enters the next task of the compensation, or ends the execution.
-    fn choose_next(&mut self, id: BranchId) {
+    pub fn choose_next(&mut self, id: BranchId) {
         self.compensation().failing = None;
         if self.execution.has_children_to_stop() {
             self.compensation().current = None;
@@ -125,6 +125,10 @@ impl Run<'_, '_> {
             let compensation = self.execution.compensation.take().expect("the branch belongs to a compensation");
             return self.close(compensation.end, previous);
         };
+        if self.execution.ledger[index].pages().is_some() {
+            self.compensation().current = None;
+            return self.read_undos(id, index);
+        }
         let task = self.task_named(&self.execution.ledger[index].name);
         let unknown = task.compensate.as_ref().map_or(&Unknown::Retry, |compensate| &compensate.unknown);
         let purpose = match unknown {
