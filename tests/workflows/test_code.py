@@ -15,10 +15,13 @@ from decimal import Decimal
 import pytest
 import quorate
 import quorate.aio
-from rig import PATIENCE_S, ROOT, Cluster, Process, until
+from rig import PATIENCE_S, ROOT, Process, until
 
-from . import coded
+from . import code_rig, coded
+from .code_rig import builds_of, is_current, parked, serving, steps_committed
 from .states import ARN, sequence
+
+cluster, client = code_rig.cluster, code_rig.client
 
 EXCHANGE = "/v1/tasks/exchange"
 CHANGING = """
@@ -49,16 +52,6 @@ app.run()
 """
 
 
-@pytest.fixture(scope="module")
-def cluster(binary, module_folder):
-    return Cluster(binary, module_folder).up()
-
-
-@pytest.fixture(scope="module")
-def client(cluster):
-    return quorate.Client(cluster.endpoints)
-
-
 def start_worker(cluster, log, *arguments, **variables):
     worker = Process(log)
     environment = {"QUORATE_ENDPOINTS": cluster.endpoints, "PYTHONPATH": str(ROOT / "clients/python"), **variables}
@@ -79,14 +72,6 @@ def worker(cluster, module_folder):
 
 def history(client, handle):
     return client.request("GET", f"/v1/executions/{handle.workflow}:{handle.name}/history?limit=1000")[1]["events"]
-
-
-def steps_committed(cluster):
-    return sum(node.metric("quorate_workflow_steps_total") for node in cluster)
-
-
-def parked(handle):
-    return until("it is parked", lambda: handle.describe().get("compensation", {}).get("reason"), PATIENCE_S + 30)
 
 
 def test_two_steps_survive_a_kill_of_the_worker_between_them(cluster, client, folder):
@@ -229,24 +214,6 @@ def test_asyncio_serves_and_a_codec_keeps_data_from_the_cluster(cluster, client)
     assert "secret" not in stored.replace("secretive", "")
 
 
-@contextlib.contextmanager
-def serving(app, client):
-    async def serve():
-        running = asyncio.ensure_future(app.serve(quorate.aio.Client(client._endpoints)))
-        await asyncio.to_thread(is_over.wait)
-        running.cancel()
-        await asyncio.wait([running])
-
-    is_over, thread = threading.Event(), threading.Thread(target=lambda: asyncio.run(serve()), daemon=True)
-    thread.start()
-    try:
-        until("it is registered", lambda: client.request("GET", f"/v1/workflows/{[*app.workflows][-1]}")[0] == 200)
-        yield
-    finally:
-        is_over.set()
-        thread.join(PATIENCE_S)
-
-
 @pytest.mark.parametrize("unknown", ["retry", "undo"])
 def test_an_undo_waits_for_the_attempt_that_still_runs(client, unknown):
     app, has_begun, effects = quorate.App(build="one"), threading.Event(), []
@@ -290,6 +257,26 @@ def test_a_retry_does_not_wait_for_an_attempt_that_hangs(client):
     with serving(app, client):
         assert client.start(retried).result(PATIENCE_S) == 2
         is_over.set()
+
+
+def test_a_full_worker_still_decides_but_begins_no_further_step(client):
+    app, begun, is_over = quorate.App(build="one"), [], threading.Event()
+
+    @app.step
+    def blocks() -> None:
+        begun.append(1)
+        is_over.wait(2 * PATIENCE_S)
+
+    @app.workflow
+    async def crowded(ctx):
+        return await ctx.race(ctx.step(blocks), ctx.step(blocks), asyncio.sleep(1, "slept"))
+
+    with serving(app, client, concurrency=1):
+        try:
+            assert client.start(crowded).result(PATIENCE_S) == "slept"
+            assert begun == [1]
+        finally:
+            is_over.set()
 
 
 @pytest.mark.parametrize("how", ["loops", "sleeps"])
@@ -355,11 +342,8 @@ class Builds:
 
     def start(self, build):
         worker = start_worker(self.cluster, self.folder / f"{build}.log", "-c", CHANGING, QUORATE_BUILD=build, WORKFLOW=self.workflow)
-        until(f"{build} is current", lambda: self.listed().get(build, {}).get("current"))
+        until(f"{build} is current", lambda: is_current(self.client, self.workflow, build))
         return worker
-
-    def listed(self):
-        return {it["build"]: it for it in self.client.request("GET", f"/v1/workflows/{self.workflow}/builds")[1].get("builds", [])}
 
     def waiting(self):
         handle = self.client.start(self.workflow)
@@ -373,7 +357,7 @@ def test_an_execution_stays_with_its_build_which_can_go_after_it(cluster, client
     early = builds.waiting()
     builds.start("differs")
     late = builds.waiting()
-    assert [(it["running"], it["canGo"]) for it in builds.listed().values()] == [(1, False), (1, False)]
+    assert [(it["running"], it["canGo"]) for it in builds_of(client, "stays").values()] == [(1, False), (1, False)]
     for handle, build in ((early, "old"), (late, "differs")):
         handle.signal("go")
         assert handle.result(PATIENCE_S) == [build, build]

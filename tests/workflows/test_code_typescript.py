@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 from decimal import Decimal
 
 import pytest
 import quorate
-import quorate.aio
 from manual.pages import fences
 from rig import PATIENCE_S, ROOT, Cluster, Process, run, until
 from rig.programs import typescript_client, typescript_project
+
+from . import code_rig
+from .code_rig import is_current, parked, serving, steps_committed
+
+cluster, client = code_rig.cluster, code_rig.client
 
 ENGINE = ROOT / "clients/typescript/test/engine"
 pytestmark = pytest.mark.needs("node", "npm")
@@ -20,16 +23,6 @@ pytestmark = pytest.mark.needs("node", "npm")
 @pytest.fixture(scope="module", autouse=True)
 def package():
     return typescript_client()
-
-
-@pytest.fixture(scope="module")
-def cluster(binary, module_folder):
-    return Cluster(binary, module_folder).up()
-
-
-@pytest.fixture(scope="module")
-def client(cluster):
-    return quorate.Client(cluster.endpoints)
 
 
 @pytest.fixture
@@ -48,17 +41,10 @@ def start_node(cluster, log, file, **variables):
 
 
 def start_worker(cluster, folder, build="one"):
-    def is_current(workflow):
-        answer = quorate.Client(cluster.endpoints).request("GET", f"/v1/workflows/{workflow}/builds")[1]
-        return any(it["build"] == build and it["current"] for it in answer.get("builds", []))
-
+    client = quorate.Client(cluster.endpoints)
     worker = start_node(cluster, folder / f"{build}.log", ENGINE / "worker.js", QUORATE_BUILD=build)
-    worker.wait_until(f"{build} is current", lambda: is_current("changing") and is_current("secret"))
+    worker.wait_until(f"{build} is current", lambda: all(is_current(client, it, build) for it in ("changing", "secret", "crowded")))
     return worker
-
-
-def parked(handle):
-    return until("it is parked", lambda: handle.describe().get("compensation", {}).get("reason"))
 
 
 def test_two_steps_survive_a_kill_of_the_worker_between_them(cluster, client, folder, worker):
@@ -74,13 +60,10 @@ def test_two_steps_survive_a_kill_of_the_worker_between_them(cluster, client, fo
 
 
 def test_a_step_takes_one_commit_and_many_run_in_parallel(cluster, client, worker):
-    def commits():
-        return sum(node.metric("quorate_workflow_steps_total") for node in cluster)
-
-    before = commits()
+    before = steps_committed(cluster)
     assert client.start("count", 200).result(PATIENCE_S) == 200
     # Beside the steps: the start, the first decision and its claim, and on a busy machine some heartbeats.
-    assert commits() - before < 260
+    assert steps_committed(cluster) - before < 260
     assert client.start("spread", 100).result(PATIENCE_S) == 100 * 101 // 2
 
 
@@ -98,11 +81,15 @@ def test_races_timeouts_children_locks_and_tasks(client, worker):
         client.execution("twoSteps", "race-child").result(PATIENCE_S)
 
 
+def test_a_full_worker_still_decides_but_begins_no_further_step(client, worker):
+    assert client.start("crowded").result(PATIENCE_S) == 1
+
+
 def test_handles(cluster, worker):
     run("node", ENGINE / "handles.js", environment={"QUORATE_ENDPOINTS": cluster.endpoints})
 
 
-def test_python_and_typescript_call_each_other_and_share_a_codec(cluster, worker):
+def test_python_and_typescript_call_each_other_and_share_a_codec(client, worker):
     class Reverser:
         def encode(self, data):
             return data[::-1]
@@ -120,17 +107,8 @@ def test_python_and_typescript_call_each_other_and_share_a_codec(cluster, worker
     @quorate.App(codec=Reverser()).workflow
     async def secret(ctx: quorate.Context, given: list[Decimal]) -> list[Decimal]: ...
 
-    async def main():
-        remote = quorate.aio.Client(cluster.endpoints)
-        serving = asyncio.ensure_future(app.serve(remote))
-        try:
-            await asyncio.to_thread(until, "it is registered", lambda: cluster[0].request("GET /v1/workflows/in_python").status == 200)
-            return await (await remote.start(secret, numbers)).result(PATIENCE_S)
-        finally:
-            serving.cancel()
-            await asyncio.wait([serving])
-
-    assert asyncio.run(main()) == [*numbers, 3]
+    with serving(app, client):
+        assert client.start(secret, numbers).result(PATIENCE_S) == [*numbers, 3]
 
 
 def test_code_that_does_not_fit_parks_until_a_redrive_names_a_build_that_does(binary, folder):

@@ -3,6 +3,7 @@
 One thread waits for tasks, two send reports, and each function runs on a thread of its own. A request with results also asks for the next
 tasks. Any report confirms a task, so one that runs for 100 ms gets a heartbeat; a task without a report is offered again after 5 s.
 While a request with reports is overdue, `Standby` keeps the tasks alive at other nodes.
+Long steps must not hold up the timers and signals of workflows. So while a worker of code is full, a further thread waits only for decisions.
 
 | the function | the task | may it have had an effect? |
 | --- | --- | --- |
@@ -101,6 +102,9 @@ class _Open:
 class Worker:
     """Does the tasks of some activities. It runs once."""
 
+    #: How many decisions it takes beyond `concurrency` while it is full.
+    _extra_decisions_max = 0
+
     def __init__(self, client: Client, *, concurrency: int = 1, heartbeat: float = 0.5, name: str | None = None) -> None:
         """`concurrency` is how many tasks it does at once, of all its activities together. `heartbeat` is how often it tells the cluster
         that a task still runs, and so learns of a cancellation, in seconds. `name` is shown in histories.
@@ -115,6 +119,9 @@ class Worker:
         # Guards all that follows.
         self._changed = threading.Condition()
         self._open: dict[str, _Open] = {}
+        # The tokens of the open tasks that the poll for decisions has brought. They take none of the room of `concurrency`.
+        self._extra: set[str] = set()
+        self._is_polling_decisions = False
         # How many tasks the requests under way ask for, and how many results they carry. Those have given up their room.
         self._asked_count = 0
         self._ending_count = 0
@@ -152,7 +159,8 @@ class Worker:
 
         Raises `Refused` if the user may not run an activity, after the tasks that had begun are finished.
         """
-        threads = [threading.Thread(target=work, daemon=True) for work in [self._poll] + [self._report] * REQUESTS_MAX]
+        polls = [self._poll, self._poll_decisions] if self._extra_decisions_max else [self._poll]
+        threads = [threading.Thread(target=work, daemon=True) for work in polls + [self._report] * REQUESTS_MAX]
         has_ended = threading.Event()
         with _on_first_signal(self.stop):
             self._prepare()
@@ -185,8 +193,16 @@ class Worker:
         return lambda task: report_of(lambda: function(payload.loads(claimed["input"]), task), task, payload.dumps)
 
     def _room(self) -> int:
-        free = self._concurrency - len(self._open) + self._ending_count - self._asked_count
+        free = self._concurrency - self._busy_count() - self._asked_count
         return 0 if self._is_stopping else max(0, min(free, TASKS_MAX))
+
+    def _extra_room(self) -> int:
+        """While there is ordinary room, decisions come with reports, which saves a commit."""
+        return 0 if self._busy_count() < self._concurrency else self._extra_decisions_max - len(self._extra)
+
+    def _busy_count(self) -> int:
+        """How many tasks count against `concurrency`."""
+        return len(self._open) - len(self._extra) - self._ending_count
 
     def _poll(self) -> None:
         while True:
@@ -198,13 +214,30 @@ class Worker:
                 self._asked_count += tasks_max
             self._exchange([], tasks_max)
 
+    def _poll_decisions(self) -> None:
+        while True:
+            with self._changed:
+                self._changed.wait_for(lambda: self._is_stopping or self._extra_room())
+                if self._is_stopping:
+                    return
+                tasks_max = self._extra_room()
+                self._is_polling_decisions = True
+            queues = self._queues(tasks_max)
+            _, tasks = self._send([], {**queues, "decisionsOnly": True}, tasks_max)
+            with self._changed:
+                self._is_polling_decisions = False
+                self._extra.update(task["taskToken"] for task in tasks if task["taskToken"] not in self._open)
+                for task in tasks:
+                    self._on_task(task, self._work_for(task, queues))
+                self._changed.notify_all()
+
     def _report(self) -> None:
         while True:
             with self._changed:
                 if not self._wait_until_due():
                     return
                 reports = self._take_due()
-                self._ending_count += sum(is_result for _, is_result, _ in reports)
+                self._ending_count += self._freed_by(reports)
                 tasks_max = self._room()
                 self._asked_count += tasks_max
                 sent_at = time.monotonic()
@@ -226,7 +259,7 @@ class Worker:
 
     def _wait_until_due(self) -> bool:
         """Returns False when there will be no further report."""
-        while self._open or self._asked_count or not self._is_stopping:
+        while self._open or self._asked_count or self._is_polling_decisions or not self._is_stopping:
             first = min((it.due for it in self._open.values() if it.due is not None), default=None)
             if first is not None and first <= time.monotonic():
                 return True
@@ -248,8 +281,23 @@ class Worker:
             it.due = None
         return reports
 
+    def _freed_by(self, reports: list[tuple[_Open, bool, bytes]]) -> int:
+        return sum(is_result and it.token not in self._extra for it, is_result, _ in reports)
+
     def _exchange(self, reports: list[tuple[_Open, bool, bytes]], tasks_max: int) -> None:
         queues = self._queues(tasks_max)
+        receipts, tasks = self._send(reports, queues, tasks_max)
+        with self._changed:
+            self._asked_count -= tasks_max
+            self._ending_count -= self._freed_by(reports)
+            for (it, is_result, _), receipt in zip(reports, receipts):
+                self._on_receipt(it, is_result, receipt)
+            for task in tasks:
+                self._on_task(task, self._work_for(task, queues))
+            self._changed.notify_all()
+
+    def _send(self, reports: list[tuple[_Open, bool, bytes]], queues: dict[str, Any], tasks_max: int) -> tuple[list[str], list[dict[str, Any]]]:
+        """Returns the receipts and the tasks, also after an outage or a refusal."""
         receipts, tasks = ["unknown"] * len(reports), []
         try:
             answer = self._ask([report for *_, report in reports], queues, tasks_max)
@@ -266,16 +314,9 @@ class Worker:
             self.stop()
             if not tasks_max:  # a function that runs is not disturbed
                 receipts = ["unknown" if it.has_begun and not is_result else "gone" for it, is_result, _ in reports]
-        with self._changed:
-            self._asked_count -= tasks_max
-            for (it, is_result, _), receipt in zip(reports, receipts):
-                self._ending_count -= is_result
-                self._on_receipt(it, is_result, receipt)
-            for task in tasks:
-                self._on_task(task, self._work_for(task, queues))
-            self._changed.notify_all()
+        return receipts, tasks
 
-    def _ask(self, reports: list[bytes], queues: dict[str, list[str]], tasks_max: int) -> Any:
+    def _ask(self, reports: list[bytes], queues: dict[str, Any], tasks_max: int) -> Any:
         wait = 0 if reports else POLL_WAIT_S
         wish = json.dumps({**queues, "maxTasks": tasks_max, "waitMillis": round(wait * 1000), "workerName": self._name})
         body = b'{"reports":[%b],%b' % (b",".join(reports), wish[1:].encode())
@@ -309,6 +350,7 @@ class Worker:
 
     def _close(self, it: _Open, receipt: str) -> None:
         del self._open[it.token]
+        self._extra.discard(it.token)
         if it.result:
             it.result.on_receipt(receipt)
 

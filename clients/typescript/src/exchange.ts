@@ -65,9 +65,9 @@ export class Exchange<Task extends Assignment> {
   }
 
   /** Sends reports, each as JSON, and asks for up to `tasksMax` tasks. Without reports, it waits for tasks. */
-  async send(reports: readonly string[], tasksMax: number): Promise<Exchanged<Task>> {
+  async send(reports: readonly string[], tasksMax: number, only?: { decisionsOnly: true }): Promise<Exchanged<Task>> {
     try {
-      const exchanged = await this.#ask(reports, tasksMax);
+      const exchanged = await this.#ask(reports, tasksMax, { ...this.#role.wanted, ...only });
       this.#isOutageTold = false;
       return exchanged;
     } catch (error) {
@@ -79,9 +79,8 @@ export class Exchange<Task extends Assignment> {
     }
   }
 
-  async #ask(reports: readonly string[], tasksMax: number): Promise<Exchanged<Task>> {
+  async #ask(reports: readonly string[], tasksMax: number, wanted: Wanted): Promise<Exchanged<Task>> {
     const waitMs = reports.length ? 0 : POLL_WAIT_MS;
-    const { wanted } = this.#role;
     const { activities = [], builds } = wanted;
     // Reports alone need no right, so they arrive also after a refusal. But a decision counts only beside its build.
     const wish = tasksMax ? { ...wanted, waitMillis: waitMs, workerName: this.#workerName } : { builds };

@@ -1,10 +1,12 @@
 // A worker while it runs: claims, heartbeats, receipts and the stop. What a task is, and how it is done, says its `Role`.
 //
-// A shift has one poll, which waits for tasks, and up to two requests with reports, which never wait.
+// A shift has one poll, which waits for tasks, and up to two requests with reports, which never wait. Long steps must
+// not hold up the timers and signals of workflows, so a role with decisions has a second poll, with a room of its own.
 //
 // | event                                    | action                                                               |
 // |------------------------------------------|----------------------------------------------------------------------|
 // | there is room, and no poll               | poll for as many tasks as there is room for                          |
+// | the worker is full, and no second poll   | poll only for decisions, if the role has them                        |
 // | a task arrives                           | perform it; if it is redelivered, after a heartbeat was accepted     |
 // | a task has run for 100 ms, and regularly | send a heartbeat; the first one confirms the claim                   |
 // | a task has its final report              | send that, and ask for a task in its place                           |
@@ -50,6 +52,8 @@ const NEVER = Number.POSITIVE_INFINITY;
 export interface Role<Task extends Assignment, Report extends object> {
   /** It is read for each request. */
   readonly wanted: Wanted;
+  /** How many decisions it takes beyond `concurrency` while the worker is full. Default: none. */
+  readonly extraDecisionsMax?: number;
   /** How long an aborted task keeps its room. Default: until it returns. */
   readonly abandonAfterMs?: number;
   /** Does a task, and returns its final report. A rejection is a bug: it stops the shift, and the task times out. */
@@ -121,7 +125,10 @@ export class Shift<Task extends Assignment, Report extends object> {
   /** When each request with reports that is under way is overdue, or is so again. */
   readonly #requests = new Set<{ overdueAt: number }>();
   readonly #abandoned = new Set<Open<Task, Report>>();
+  /** The open tasks that the second poll has brought. They take none of the room of `concurrency`. */
+  readonly #extra = new Set<Open<Task, Report>>();
   #isPolling = false;
+  #isPollingDecisions = false;
   /** How many tasks the requests under way ask for, and how many final reports they carry, whose room is free. */
   #askedCount = 0;
   #endingCount = 0;
@@ -144,9 +151,10 @@ export class Shift<Task extends Assignment, Report extends object> {
     const stop = () => this.stop();
     if (signal?.aborted) stop();
     signal?.addEventListener("abort", stop);
-    while (!this.#isStopping || this.#open.size || this.#requests.size || this.#isPolling) {
+    while (!this.#isStopping || this.#open.size || this.#requests.size || this.#isPolling || this.#isPollingDecisions) {
       while (this.#nextReportAt() <= performance.now()) void this.#report();
       if (!this.#isPolling && this.#room()) void this.#poll();
+      if (!this.#isPollingDecisions && this.#extraRoom()) void this.#pollDecisions();
       if (this.#overdueAt() <= performance.now()) this.#standBy();
       await this.#sleepUntil(Math.min(this.#nextReportAt(), this.#overdueAt()));
     }
@@ -164,8 +172,19 @@ export class Shift<Task extends Assignment, Report extends object> {
 
   /** How many tasks the next request may ask for. */
   #room(): number {
-    const free = this.#options.concurrency - this.#open.size + this.#endingCount - this.#askedCount;
+    const free = this.#options.concurrency - this.#busyCount() - this.#askedCount;
     return this.#isStopping ? 0 : Math.max(0, Math.min(free, TASKS_MAX));
+  }
+
+  /** How many decisions the second poll may ask for. While there is room, decisions come with reports, which saves a commit. */
+  #extraRoom(): number {
+    if (this.#isStopping || this.#busyCount() < this.#options.concurrency) return 0;
+    return (this.#role.extraDecisionsMax ?? 0) - this.#extra.size;
+  }
+
+  /** How many tasks count against `concurrency`. */
+  #busyCount(): number {
+    return this.#open.size - this.#extra.size - this.#endingCount;
   }
 
   #nextReportAt(): number {
@@ -186,6 +205,18 @@ export class Shift<Task extends Assignment, Report extends object> {
     this.#isPolling = true;
     await this.#send([]);
     this.#isPolling = false;
+    this.#changed();
+  }
+
+  async #pollDecisions(): Promise<void> {
+    this.#isPollingDecisions = true;
+    try {
+      const { tasks } = await this.#exchange.send([], this.#extraRoom(), { decisionsOnly: true });
+      for (const task of tasks) this.#onTask(task, "extra");
+    } catch (error) {
+      this.#fail(error);
+    }
+    this.#isPollingDecisions = false;
     this.#changed();
   }
 
@@ -215,7 +246,7 @@ export class Shift<Task extends Assignment, Report extends object> {
   }
 
   async #send(reports: Sent<Task, Report>[]): Promise<void> {
-    const finalCount = reports.filter((sent) => sent.isFinal).length;
+    const finalCount = reports.filter((sent) => sent.isFinal && !this.#extra.has(sent.open)).length;
     this.#endingCount += finalCount;
     const tasksMax = this.#room();
     this.#askedCount += tasksMax;
@@ -233,7 +264,7 @@ export class Shift<Task extends Assignment, Report extends object> {
     this.#askedCount -= tasksMax;
     this.#endingCount -= finalCount;
     for (const [at, sent] of reports.entries()) this.#onReceipt(sent, exchanged.receipts[at]);
-    for (const task of exchanged.tasks) this.#onTask(task);
+    for (const task of exchanged.tasks) this.#onTask(task, "ordinary");
   }
 
   /** Keeps all tasks alive while a request is overdue, also those whose reports wait for their turn. */
@@ -262,7 +293,7 @@ export class Shift<Task extends Assignment, Report extends object> {
       open.stage = { is: "cancelled", timer };
       stage.claim.abort(new DOMException("the task has timed out or was stopped", "AbortError"));
     } else {
-      this.#open.delete(open.task.taskToken);
+      this.#close(open);
       if (stage.is === "returned") this.#tellReceipt(open.task, stage.report, receipt);
     }
   }
@@ -271,15 +302,21 @@ export class Shift<Task extends Assignment, Report extends object> {
     if (this.#abandoned.size >= ABANDONED_MAX) return;
     this.#options.warn("a function ignores that its `task.signal` is aborted, so another task takes its room");
     this.#abandoned.add(open);
-    this.#open.delete(open.task.taskToken);
+    this.#close(open);
     this.#changed();
   }
 
-  #onTask(task: Task): void {
+  #close(open: Open<Task, Report>): void {
+    this.#open.delete(open.task.taskToken);
+    this.#extra.delete(open);
+  }
+
+  #onTask(task: Task, room: "ordinary" | "extra"): void {
     // After an outage, a task may come to the worker that has it. Its next report confirms that claim, too.
     if (this.#open.has(task.taskToken)) return;
     const open: Open<Task, Report> = { task, stage: { is: "confirming" }, dueAt: performance.now() };
     this.#open.set(task.taskToken, open);
+    if (room === "extra") this.#extra.add(open);
     // A task that comes again may be what killed its first worker. Once it is confirmed, its timeouts count.
     if (task.redelivered) return;
     open.dueAt += CONFIRM_AFTER_MS;
@@ -292,7 +329,7 @@ export class Shift<Task extends Assignment, Report extends object> {
     try {
       this.#onReturned(open, await this.#role.perform(open.task, claim));
     } catch (error) {
-      this.#open.delete(open.task.taskToken);
+      this.#close(open);
       this.#fail(error);
     }
     this.#changed();
@@ -302,7 +339,7 @@ export class Shift<Task extends Assignment, Report extends object> {
     if (open.stage.is === "cancelled") {
       clearTimeout(open.stage.timer);
       this.#abandoned.delete(open);
-      this.#open.delete(open.task.taskToken);
+      this.#close(open);
       this.#tellReceipt(open.task, report, "gone");
       return;
     }

@@ -70,6 +70,40 @@ test("a task that ignores its abort loses its room, if its role says so", { time
   await runUntil(new Shift(new Nodes([new Endpoint(node.address)]), role, { warn() {} }), () => node.results().length);
 });
 
+test("only a full worker polls for decisions, beside its ordinary poll, and a stop waits for them", async (t) => {
+  const tasks = [taskOf("step")];
+  const decisionPolls = [];
+  const reported = [];
+  const node = await startNode(t, async ({ body }) => {
+    const { reports, maxTasks, decisionsOnly } = JSON.parse(body);
+    if (decisionsOnly) return new Promise((answer) => decisionPolls.push(answer));
+    reported.push(...reports.filter((report) => report.output).map((report) => report.taskToken));
+    if (!reports.length) await sleep(5);
+    return [200, { receipts: reports.map(() => "accepted"), tasks: tasks.splice(0, maxTasks) }];
+  });
+  const give = (at, token) => decisionPolls[at]([200, { receipts: [], tasks: [taskOf(token)] }]);
+  const perform = async ({ taskToken }) => {
+    if (taskToken === "step") await until(() => decisionPolls.length > reported.length);
+    if (taskToken === "slow") await until(() => reported.includes("next"));
+    return { output: "1" };
+  };
+  const shift = new Shift(new Nodes([new Endpoint(node.address)]), { wanted: {}, extraDecisionsMax: 3, perform }, {});
+  const running = shift.run();
+  t.after(() => shift.stop());
+  await until(() => reported.length);
+  give(0, "slow");
+  const requestCount = node.requests.length;
+  await until(() => node.requests.length > requestCount + 3);
+  assert.equal(decisionPolls.length, 1);
+  tasks.push(taskOf("step"), taskOf("next"));
+  await until(() => reported.includes("slow"));
+  shift.stop();
+  await sleep(50);
+  give(1, "last");
+  await running;
+  assert.deepEqual(reported, ["step", "step", "next", "slow", "last"]);
+});
+
 test("another node gets heartbeats while a report is overdue", async (t) => {
   const other = await startQueue(t, []);
   const late = await startQueue(t, [taskOf("t")], () => until(() => other.batches.length).then(() => "accepted"));

@@ -111,7 +111,7 @@ class App:
     def run(self, client: Client | None = None, *, concurrency: int = 64) -> None:
         """Registers the workflows and does their tasks, until SIGINT or SIGTERM. Then it finishes the steps that have begun.
 
-        `concurrency` is how many tasks it does at once: steps, undos and decisions together.
+        `concurrency` is how many tasks it does at once: steps, undos and decisions together. While it is full, it takes up to 16 further decisions.
         """
         with background_loop() as loop:
             BuildWorker(client or Client(), (self.workflows, self.steps), self.payloads, self.build, loop, concurrency).run()

@@ -26,6 +26,8 @@ REGISTER_EVERY_S = 3.0
 class BuildWorker(Worker):
     """It runs once."""
 
+    _extra_decisions_max = 16
+
     def __init__(
         self,
         client: Client,

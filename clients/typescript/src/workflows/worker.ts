@@ -13,13 +13,14 @@ import { Runs } from "./runs.js";
 
 const REGISTER_EVERY_MS = 3000;
 const CONCURRENCY = 64;
-/** Decisions need room too, so the attempts of a step that hangs and times out must not fill the worker. */
+const EXTRA_DECISIONS_MAX = 16;
+/** The attempts of a step that hangs and times out must not keep other steps out for ever. */
 const ABANDON_AFTER_MS = 10_000;
 /** Refusals that end by themselves. */
 const PASSING = ["StateMachineDeleting", "ThrottlingException"];
 
 export interface ServeOptions extends WorkerOptions, CallOptions {
-  /** How many steps and decisions it does at once. Default: 64. */
+  /** How many steps and decisions it does at once. While it is full, it takes up to 16 further decisions. Default: 64. */
   concurrency?: number;
 }
 
@@ -49,6 +50,7 @@ export async function serve(nodes: Nodes, app: App, options: ServeOptions): Prom
 
 class BuildWorker implements Role<CodeAssignment, CodeReport> {
   wanted = { builds: [] as string[] };
+  readonly extraDecisionsMax = EXTRA_DECISIONS_MAX;
   readonly abandonAfterMs = ABANDON_AFTER_MS;
   readonly build: string;
   readonly #nodes: Nodes;

@@ -79,4 +79,12 @@ app.workflow("changing", async (ctx) => {
 const echo = secretApp.step("echo", (input) => input);
 secretApp.workflow("secret", async (ctx, input) => ctx.child("in_python", await ctx.step(echo, input)));
 
-await Promise.all([client.serve(app), client.serve(secretApp)]);
+const narrowApp = new App();
+let begunCount = 0;
+const blocks = narrowApp.step("blocks", () => new Promise(() => begunCount++));
+narrowApp.workflow("crowded", async (ctx) => {
+  await ctx.race([ctx.step(blocks), ctx.step(blocks), ctx.sleep(1000)]);
+  return begunCount;
+});
+
+await Promise.all([client.serve(app), client.serve(secretApp), client.serve(narrowApp, { concurrency: 1 })]);
