@@ -1,7 +1,9 @@
-"""A worker whose node stands still, and one with long reports."""
+"""A worker whose node stands still, one with long reports, and one whose rate is limited."""
 
 from __future__ import annotations
 
+import itertools
+import json
 import threading
 import unittest
 from unittest import mock
@@ -47,6 +49,23 @@ class Workers(unittest.TestCase):
         for due, size in enumerate((400_000, 1_400_000, 1)):
             worker._open[str(due)] = _Open(str(due), quorate.Task(""), lambda _: Report({}), due, True, Report({"output": "x" * size}))
         self.assertEqual([len(worker._take_due()) for _ in range(3)], [1, 1, 1])
+
+    def test_a_limit_on_the_rate_keeps_no_workflow_from_being_registered(self) -> None:
+        app, client, numbers = quorate.App(build="one"), quorate.Client([]), itertools.count(1)
+        for name in "abcde":
+
+            @app.workflow(name=name)
+            async def nothing(_ctx: quorate.Context) -> None: ...
+
+        def answer(_method: str, path: str, body: str, *_: object) -> tuple[int, object]:
+            number = next(numbers)
+            self.assertLess(number, 20)
+            if not path.endswith("/builds"):
+                return 403, {"error": " ".join(sorted(json.loads(body)["builds"]))}
+            return (200, {"current": "one", "adopts": []}) if number % 3 else (429, {"error": "too many requests"})
+
+        with mock.patch.object(client, "request", answer), self.assertLogs("quorate.worker"):
+            self.assertRaisesRegex(quorate.PermissionDenied, "a/one b/one c/one d/one e/one", app.run, client)
 
     def test_a_function_without_a_name_needs_one_for_its_activity(self) -> None:
         with self.assertRaisesRegex(TypeError, "give the activity a name"):

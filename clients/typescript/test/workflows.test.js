@@ -197,6 +197,18 @@ test("a worker asks for the builds that it adopts, and a refusal ends it", async
   assert.equal(process.listenerCount("SIGTERM"), 0);
 });
 
+test("a limit on the rate keeps no workflow from being registered", async (t) => {
+  const app = new App({ build: "one" });
+  for (const name of "abcde") app.workflow(name, async () => {});
+  const node = await startNode(t, ({ path }) => {
+    if (!path.endsWith("/builds")) return [403, {}];
+    return node.requests.length % 3 ? [200, { current: "one", adopts: [] }] : [429, { error: "too many requests" }];
+  });
+  const serving = new Client(node.address).serve(app, { signal: AbortSignal.timeout(10_000), warn() {} });
+  await assert.rejects(serving, PermissionDenied);
+  assert.equal(JSON.parse(node.requests.at(-1).body).builds.sort().join(), "a/one,b/one,c/one,d/one,e/one");
+});
+
 test("a start whose node dies finds its execution at the next, but not one with another input", async (t) => {
   const dying = await startNode(t, () => DIE);
   const other = await startNode(t, ({ method }) =>

@@ -1,11 +1,17 @@
-"""The worker of a build: it registers the workflows every few seconds, and takes the tasks of the builds that the answers name."""
+"""The worker of a build: it registers the workflows every few seconds, and takes the tasks of the builds that the answers name.
+
+A registration counts for its user's rate. So each workflow has its own due time, and the longest due goes first: if each round began at the
+first workflow, a limit would keep the last ones out for ever.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import sys
 import threading
+import time
 import urllib.parse
 from collections.abc import Callable
 from typing import Any
@@ -43,7 +49,10 @@ class BuildWorker(Worker):
         #: The builds that it serves, of each workflow that is registered.
         self._served: dict[str, list[str]] = {}
         self._stopped = threading.Event()
-        self._trouble = ""
+        #: When each workflow is to be registered next.
+        self._due = dict.fromkeys(self._runs.workflows, 0.0)
+        #: The workflows whose last registration has failed.
+        self._troubled: set[str] = set()
 
     def run(self) -> None:
         has_ended = threading.Event()
@@ -62,43 +71,46 @@ class BuildWorker(Worker):
     def _prepare(self) -> None:
         if not self._runs.workflows:
             raise ValueError("give the app a workflow")
-        while not self._register() and not self._stopped.wait(OUTAGE_PAUSE_S):
-            pass
+        self._register_due()
+        while len(self._served) < len(self._due) and not self._stopped.wait(OUTAGE_PAUSE_S):
+            self._register_due()
         if not self._stopped.is_set():
             _announce(f"the build {self._runs.build} runs {', '.join(self._served)} for {', '.join(self._client._endpoints)}")
         threading.Thread(target=self._keep_registered, daemon=True).start()
 
     def _keep_registered(self) -> None:
-        pause = REGISTER_EVERY_S
-        while not self._stopped.wait(pause):
-            try:
-                pause = REGISTER_EVERY_S if self._register() else OUTAGE_PAUSE_S
-            except Error as error:  # executions that have begun still need this worker
-                self._tell(f"cannot register the build: {error}")
+        while not self._stopped.wait(OUTAGE_PAUSE_S):
+            with contextlib.suppress(Error):  # it is told, and executions that have begun still need this worker
+                self._register_due()
 
-    def _register(self) -> bool:
-        """Returns False if the cluster is away. Raises its refusals."""
-        build = self._runs.build
-        for name, workflow in self._runs.workflows.items():
-            body: Json = {"build": build} if workflow.timeout is None else {"build": build, "timeoutSeconds": whole_seconds(workflow.timeout)}
+    def _register_due(self) -> None:
+        """Ends at the first failure, and raises it if it is a refusal."""
+        due = [name for name, at in self._due.items() if at <= time.monotonic()]
+        for name in sorted(due, key=lambda name: self._due[name]):
+            self._due[name] = time.monotonic() + REGISTER_EVERY_S
             try:
-                status, answer = self._client.request("POST", f"/v1/workflows/{urllib.parse.quote(name)}/builds", json.dumps(body))
-                if status >= 500 or (status == 409 and answer.get("exception") == "StateMachineDeleting"):
-                    raise Unreachable(refusal(answer, status))
-                if status != 200:
-                    raise error_of(status, answer)
-            except Unreachable as error:
-                self._tell(f"{error}. Trying again")
-                return False
-            self._served = {**self._served, name: [build, *answer["adopts"]]}
-            self._runs.newest_builds[name] = answer["current"]
-        self._trouble = ""
-        return True
+                self._register(self._runs.workflows[name])
+                self._troubled.discard(name)
+            except Error as error:
+                if not self._troubled:
+                    log.warning("cannot register '%s': %s", name, error)
+                self._troubled.add(name)
+                if not isinstance(error, Unreachable):
+                    raise
+                self._due[name] = time.monotonic()
+                return
 
-    def _tell(self, trouble: str) -> None:
-        if not self._trouble:
-            log.warning("%s", trouble)
-        self._trouble = trouble
+    def _register(self, workflow: Function) -> None:
+        """Raises `Unreachable` for what passes by itself, such as a limit on the rate, and `Refused` for the rest."""
+        name, build = workflow.name, self._runs.build
+        body: Json = {"build": build} if workflow.timeout is None else {"build": build, "timeoutSeconds": whole_seconds(workflow.timeout)}
+        status, answer = self._client.request("POST", f"/v1/workflows/{urllib.parse.quote(name)}/builds", json.dumps(body))
+        if status >= 500 or (status == 409 and answer.get("exception") == "StateMachineDeleting"):
+            raise Unreachable(refusal(answer, status))
+        if status != 200:
+            raise error_of(status, answer)
+        self._served = {**self._served, name: [build, *answer["adopts"]]}
+        self._runs.newest_builds[name] = answer["current"]
 
     def _queues(self, tasks_max: int) -> dict[str, list[str]]:
         # A decision counts only if its request lists its build.

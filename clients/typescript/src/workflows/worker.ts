@@ -1,5 +1,8 @@
 // The worker of a build. It registers the workflows every few seconds, and takes the tasks of the builds that the
 // answers name. `Shift` gets those tasks, and `Runs` does them.
+//
+// A registration counts for its user's rate. So each workflow has its own due time, and the longest due goes first:
+// if each round began at the first workflow, a limit would keep the last ones out for ever.
 
 import { pause } from "../clock.js";
 import { type Answer, errorOf, isObject, messageOf, refusal, Unreachable } from "../errors.js";
@@ -8,6 +11,7 @@ import type { CallOptions, Nodes } from "../failover.js";
 import { type Claim, type Role, Shift, type WorkerOptions, withDefaults } from "../shift.js";
 import type { App } from "./app.js";
 import { wholeSeconds } from "./commands.js";
+import type { Workflow } from "./definitions.js";
 import type { CodeAssignment, CodeReport, Page } from "./protocol.js";
 import { Runs } from "./runs.js";
 
@@ -38,7 +42,7 @@ export async function serve(nodes: Nodes, app: App, options: ServeOptions): Prom
   if (options.signal?.aborted) stop();
   options.signal?.addEventListener("abort", stop, { signal: stopped.signal });
   try {
-    while (!stopped.signal.aborted && !(await worker.register())) await pause(OUTAGE_PAUSE_MS, stopped.signal);
+    await worker.registerAll(stopped.signal);
     const names = [...app.workflows.keys()].join(", ");
     if (!stopped.signal.aborted)
       settings.warn(`the worker ${settings.name} serves the build ${worker.build} of ${names}`);
@@ -54,16 +58,18 @@ class BuildWorker implements Role<CodeAssignment, CodeReport> {
   readonly abandonAfterMs = ABANDON_AFTER_MS;
   readonly build: string;
   readonly #nodes: Nodes;
-  readonly #app: App;
   readonly #warn: (message: string) => void;
   readonly #runs: Runs;
   /** The builds that it serves of each workflow, as `WORKFLOW/BUILD`. */
   readonly #served = new Map<string, string[]>();
-  #isTroubleTold = false;
+  /** When each workflow is to be registered next. */
+  readonly #schedule: { workflow: Workflow; dueAt: number }[];
+  /** The workflows whose last registration has failed. */
+  readonly #troubled = new Set<string>();
 
   constructor(nodes: Nodes, app: App, warn: (message: string) => void) {
     this.#nodes = nodes;
-    this.#app = app;
+    this.#schedule = [...app.workflows.values()].map((workflow) => ({ workflow, dueAt: 0 }));
     this.build = app.build;
     this.#warn = warn;
     this.#runs = new Runs(app, this.build, (...asked) => this.#readJournal(...asked), warn);
@@ -77,43 +83,50 @@ class BuildWorker implements Role<CodeAssignment, CodeReport> {
     report.onReceipt?.(receipt);
   }
 
-  /** Returns false if the cluster is away, and rejects with its refusals. */
-  async register(): Promise<boolean> {
-    try {
-      for (const { name, options } of this.#app.workflows.values()) {
-        const body = JSON.stringify({ build: this.build, timeoutSeconds: wholeSeconds(options.timeoutMs) });
-        const answer = await this.#nodes.request("POST", `/v1/workflows/${name}/builds`, { body, idempotent: true });
-        const { current, adopts } = bodyOf<{ current: string; adopts: string[] }>(answer);
-        this.#runs.newestBuilds.set(name, current);
-        this.#served.set(
-          name,
-          [this.build, ...adopts].map((build) => `${name}/${build}`),
-        );
-      }
-    } catch (error) {
-      if (!(error instanceof Unreachable)) throw error;
-      this.#tell(`${error.message}. Trying again`);
-      return false;
-    } finally {
-      this.wanted = { builds: [...this.#served.values()].flat() };
+  /** Returns when each workflow has been registered once. Waits out outages, and rejects with a refusal. */
+  async registerAll(stopped: AbortSignal): Promise<void> {
+    while (!stopped.aborted) {
+      await this.#registerDue();
+      if (this.#served.size === this.#schedule.length) return;
+      await pause(OUTAGE_PAUSE_MS, stopped);
     }
-    this.#isTroubleTold = false;
-    return true;
   }
 
   async keepRegistered(stopped: AbortSignal): Promise<void> {
-    let pauseMs = REGISTER_EVERY_MS;
     for (;;) {
-      await pause(pauseMs, stopped);
+      await pause(OUTAGE_PAUSE_MS, stopped);
       if (stopped.aborted) return;
+      await this.#registerDue().catch(() => {}); // it is told, and executions that have begun still need this worker
+    }
+  }
+
+  /** Ends at the first failure, and rejects if that is a refusal. */
+  async #registerDue(): Promise<void> {
+    const due = this.#schedule.filter(({ dueAt }) => dueAt <= performance.now());
+    for (const entry of due.sort((one, other) => one.dueAt - other.dueAt)) {
+      const { name } = entry.workflow;
+      entry.dueAt = performance.now() + REGISTER_EVERY_MS;
       try {
-        pauseMs = (await this.register()) ? REGISTER_EVERY_MS : OUTAGE_PAUSE_MS;
+        await this.#register(entry.workflow);
+        this.#troubled.delete(name);
       } catch (error) {
-        // Executions that have begun still need this worker.
-        this.#tell(`cannot register the build: ${messageOf(error)}`);
-        pauseMs = REGISTER_EVERY_MS;
+        if (!this.#troubled.size) this.#warn(`cannot register '${name}': ${messageOf(error)}`);
+        this.#troubled.add(name);
+        if (!(error instanceof Unreachable)) throw error;
+        entry.dueAt = performance.now();
+        return;
       }
     }
+  }
+
+  async #register({ name, options }: Workflow): Promise<void> {
+    const body = JSON.stringify({ build: this.build, timeoutSeconds: wholeSeconds(options.timeoutMs) });
+    const answer = await this.#nodes.request("POST", `/v1/workflows/${name}/builds`, { body, idempotent: true });
+    const { current, adopts } = bodyOf<{ current: string; adopts: string[] }>(answer);
+    const builds = [this.build, ...adopts].map((build) => `${name}/${build}`);
+    this.#runs.newestBuilds.set(name, current);
+    this.#served.set(name, builds);
+    this.wanted = { builds: [...this.#served.values()].flat() };
   }
 
   async #readJournal(execution: string, from: number, { signal }: Claim): Promise<Page | undefined> {
@@ -128,11 +141,6 @@ class BuildWorker implements Role<CodeAssignment, CodeReport> {
       await pause(OUTAGE_PAUSE_MS, signal);
     }
     return undefined;
-  }
-
-  #tell(trouble: string): void {
-    if (!this.#isTroubleTold) this.#warn(trouble);
-    this.#isTroubleTold = true;
   }
 }
 
