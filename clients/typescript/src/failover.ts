@@ -13,8 +13,7 @@
 // Nodes that were dead before never get the request, and do not count.
 
 import { randomUUID } from "node:crypto";
-import type { Message } from "./connection.js";
-import { ANSWER_WITHIN_MS, type Endpoint, type Request } from "./endpoint.js";
+import { ANSWER_WITHIN_MS, type Endpoint, type Message, type Request } from "./endpoint.js";
 import { type Answer, errorOf, isBusy, refusal, Unanswered, Unknown, Unreachable, writeErrorOf } from "./errors.js";
 import type { Login } from "./login.js";
 

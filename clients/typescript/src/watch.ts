@@ -4,10 +4,10 @@
 // asks the next node for what follows the last one. So a stream that breaks within a revision repeats nothing.
 // The stream is read only while the caller waits, so a slow caller slows the node down instead of filling the memory.
 
-import type { Readable } from "node:stream";
+import type { IncomingMessage } from "node:http";
 import { type Bytes, percentEncoded } from "./bytes.js";
 import { pause } from "./clock.js";
-import { EVENT_STREAM } from "./connection.js";
+import { EVENT_STREAM } from "./endpoint.js";
 import { Compacted, messageOf, Unreachable } from "./errors.js";
 import type { CallOptions, Nodes } from "./failover.js";
 import { bytesOf, type Entry, entryOf, type Row } from "./keys.js";
@@ -46,7 +46,7 @@ export class Watch implements AsyncIterableIterator<Change>, AsyncDisposable {
   readonly #signal: AbortSignal | undefined;
   readonly #closed = new AbortController();
   #after: number | undefined;
-  #stream: { response: Readable; events: AsyncGenerator<Fields, never> } | undefined;
+  #stream: { response: IncomingMessage; events: AsyncGenerator<Fields, never> } | undefined;
   /** What is left of the last revision, its first change at the end. */
   #changes: Change[] = [];
   /** Calls of `next` take turns. */
@@ -130,7 +130,7 @@ export class Watch implements AsyncIterableIterator<Change>, AsyncDisposable {
   async #connect(): Promise<void> {
     const path = this.#after === undefined ? this.#path : `${this.#path}&after=${this.#after}`;
     const options = { headers: { accept: EVENT_STREAM }, signal: this.#closed.signal };
-    const response = await this.#nodes.call<Readable>("GET", path, options);
+    const response = await this.#nodes.call<IncomingMessage>("GET", path, options);
     this.#stream = { response, events: eventsOf(response) };
     if (this.#closed.signal.aborted) this.#disconnect();
   }
@@ -162,7 +162,7 @@ export class Watch implements AsyncIterableIterator<Change>, AsyncDisposable {
 }
 
 /** Each whole event of a response. Rejects with `Unreachable` when the stream ends or is silent for too long. */
-async function* eventsOf(response: Readable): AsyncGenerator<Fields, never> {
+async function* eventsOf(response: IncomingMessage): AsyncGenerator<Fields, never> {
   const onSilence = () => response.destroy(new Error("the node is silent"));
   let timer = setTimeout(onSilence, SILENCE_MS_MAX);
   let rest = "";
