@@ -203,3 +203,12 @@ def test_a_pivot_confirms_the_steps_that_have_left_the_record(cluster):
     function.decide(outcomes=[7], end=CHOSEN)
     ended = function.handle.describe()
     assert (ended["status"], ended.get("compensation")) == ("FAILED", None)
+
+
+@pytest.mark.parametrize("parameters", [{}, {"Parameters": {"id.$": "$operation.id", "arguments.$": "$operation.arguments"}}])
+def test_an_undo_gets_decimals_as_they_were_written(cluster, parameters):
+    amounts = "[10.10,100.00,10000000.50]"
+    function = Function(cluster, {**step("charge", Compensate={**UNDONE["Compensate"], **parameters}), "input": amounts})
+    function.report(function.take("charge"), output="2.50")
+    function.decide(outcomes=[0], end=CHOSEN)
+    assert function.take("undo")["input"].endswith(f'"arguments":{amounts}' + ("}" if parameters else ',"result":2.50}'))

@@ -21,8 +21,15 @@ pub const NUMBER_FIELD: &str = "$serde_json::private::Number";
 
 /// Parses JSON of at most [`DEPTH_MAX`] levels. The error is the reason.
 pub fn parse(text: &str) -> Result<Value, String> {
+    let mut value = parse_as_written(text)?;
+    number::normalize(&mut value);
+    Ok(value)
+}
+
+/// The same, but each number keeps its spelling.
+pub(crate) fn parse_as_written(text: &str) -> Result<Value, String> {
     // serde_json stops at 128 levels by itself.
-    match read(text) {
+    match serde_json::from_str(text) {
         Ok(value) if is_within(&value, DEPTH_MAX) => flaw(&value).map_or(Ok(value), Err),
         Err(error) if !nests_too_deeply(text) => Err(error.to_string()),
         _ => Err(format!("JSON is nested more than {DEPTH_MAX} levels deep")),

@@ -212,8 +212,9 @@ impl Run<'_, '_> {
     }
 
     fn answer(&mut self, id: BranchId, answer: Answer) {
+        let parse = if self.execution.code.is_some() { json::parse_as_written } else { json::parse };
         match answer {
-            Answer::Success(output) => match json::parse(&output) {
+            Answer::Success(output) => match parse(&output) {
                 Ok(result) => self.conclude(id, Outcome::Done(result), Some(output)),
                 Err(reason) => {
                     let fault = Fault::new("States.TaskFailed", format!("{UNUSABLE}: {reason}"));

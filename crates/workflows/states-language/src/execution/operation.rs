@@ -131,6 +131,11 @@ impl Execution {
         self.ledger.iter().map(Operation::bytes).sum::<usize>() > LEDGER_BYTES_MAX
     }
 
+    /// The input of the query whether an operation has happened.
+    pub(super) fn query_about(&self, operation: &Operation, sent: &Sent) -> Text {
+        self.text_of(&json!({"id": operation.id, "arguments": self.value_of(&sent.arguments)}))
+    }
+
     /// The entry of the state that a branch is in.
     fn entry_of(&self, id: BranchId) -> Option<usize> {
         let entered = self.branch(id).entered;
@@ -267,7 +272,7 @@ impl Run<'_, '_> {
         let token = waits_for_token(&compensate.resource).then(|| self.execution.next_id());
         let execution = &*self.execution;
         let operation_id = &execution.ledger[index].id;
-        let operation = json!({"id": operation_id, "arguments": value(&sent.arguments), "result": result});
+        let operation = json!({"id": operation_id, "arguments": execution.value_of(&sent.arguments), "result": result});
         let arguments = match &compensate.arguments {
             Some(template) => {
                 let context = |needed| {
@@ -277,7 +282,8 @@ impl Run<'_, '_> {
                     context
                 };
                 let variable = |name: &str| sent.variables.get(name).map(|text| value(text));
-                let (input, host) = (&sent.input.as_deref().map(value).unwrap_or_default(), &mut *self.step.host);
+                let input = &sent.input.as_deref().map(|input| execution.value_of(input)).unwrap_or_default();
+                let host = &mut *self.step.host;
                 let paid = &core::cell::Cell::new(0); // one field, and a call follows
                 Frame {
                     name: &name,
@@ -294,7 +300,7 @@ impl Run<'_, '_> {
             None => Ok(operation),
         };
         let arguments = arguments.and_then(|arguments| {
-            let arguments = json::fits(&arguments, DATA_BYTES_MAX).then(|| text(&arguments));
+            let arguments = json::fits(&arguments, DATA_BYTES_MAX).then(|| execution.text_of(&arguments));
             arguments.filter(|text| stored_bytes(text) <= DATA_BYTES_MAX).ok_or_else(|| Fault::too_large(&name))
         });
         let heartbeat_seconds = sent.timeouts.heartbeat_seconds.filter(|_| self.step.version >= Version::FOURTH);

@@ -32,18 +32,19 @@ mod undos;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use self::decision::Outcome;
 pub use self::decision::{DECISION_BYTES_MAX, Decision, KnownStates, SHOWN_BYTES_MAX};
 pub use self::tasks::{CodeTask, DECISIONS_SUFFIX, Journal, TaskKind};
 pub(super) use self::undos::Pages;
 use super::Execution;
-use super::branch::{Text, is_default};
+use super::branch::{Text, is_default, text, value};
 use crate::definition::{CODE_STATE, Declared};
 
 /// How many commands of one execution can be open.
@@ -137,6 +138,16 @@ impl Execution {
     /// The id of the first event that its history still has.
     pub fn first_event(&self) -> u64 {
         self.code.as_ref().map_or(0, |code| code.forgotten_events) + 1
+    }
+
+    /// Parses data that the execution has stored. For code, numbers keep their spelling: a decimal `10.10` is not `10.1`.
+    pub(super) fn value_of(&self, data: &str) -> Value {
+        if self.code.is_some() { serde_json::from_str(data).unwrap_or_default() } else { value(data) }
+    }
+
+    /// Prints data in the same way.
+    pub(super) fn text_of(&self, data: &Value) -> Text {
+        if self.code.is_some() { data.to_string().into() } else { text(data) }
     }
 
     /// Drops the states that nothing refers to any more.

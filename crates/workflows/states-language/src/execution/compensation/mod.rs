@@ -19,10 +19,10 @@ use alloc::vec;
 use core::mem;
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::attempt::{Outcome, UNUSABLE};
-use super::branch::{Attempt, Branch, BranchId, Phase, ROOT, Text, Timeouts, is_default, text, value};
+use super::branch::{Attempt, Branch, BranchId, Phase, ROOT, Text, Timeouts, is_default, text};
 use super::event::Details;
 use super::fault::{DATA_LIMIT_EXCEEDED, Fault, RUNTIME};
 use super::operation::{Operation, Undo};
@@ -185,9 +185,7 @@ impl Run<'_, '_> {
         let name = operation.name.clone();
         let (label, suffix, input, answered) = match (purpose, &operation.sent, &operation.undo) {
             (Purpose::Resend, Some(sent), _) => ("resolution", "", sent.arguments.clone(), sent.doubt.unwrap_or(0)),
-            (Purpose::Query, Some(sent), _) => {
-                ("resolution", ":query", text(&json!({"id": operation.id, "arguments": value(&sent.arguments)})), 0)
-            }
+            (Purpose::Query, Some(sent), _) => ("resolution", ":query", self.execution.query_about(operation, sent), 0),
             (_, _, Some(Undo::Armed { arguments, .. })) => ("compensation", ":undo", arguments.clone(), 0),
             (_, _, Some(Undo::Flawed(reason))) => return self.park(id, reason.clone()),
             _ => return self.park(id, format!("Whether '{name}' took effect is unknown.")),
@@ -225,7 +223,7 @@ impl Run<'_, '_> {
             }
             (Purpose::Query, Some(sent), _, Some(compensate)) => {
                 let Unknown::QueryThenUndo(resource) = &compensate.unknown else { return };
-                let arguments = text(&json!({"id": operation.id, "arguments": value(&sent.arguments)}));
+                let arguments = self.execution.query_about(operation, sent);
                 (resource, arguments, own(sent.timeouts.heartbeat_seconds))
             }
             (_, _, Some(Undo::Armed { arguments, token, heartbeat_seconds }), Some(compensate)) => {
