@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """What one step of a workflow that is code costs, in executions of 10,000 and of 100,000 steps, and what their replay costs.
 
-One node, and one worker in Python. After its last step the workflow waits for a signal, which it gets after its worker was replaced.
+One node, and one worker in Python. Each step has an undo. After its last step the workflow waits for a signal, which it gets after its worker was replaced.
 """
 
 from __future__ import annotations
@@ -26,11 +26,15 @@ app = quorate.App(build="one")
 def add_one(number: int) -> int:
     return number + 1
 
+@app.step
+def take_back(number: int) -> None:
+    pass
+
 @app.workflow
 async def count(ctx: quorate.Context, steps: int) -> int:
     number = 0
     for _ in range(steps):
-        number = await ctx.step(add_one, number)
+        number = await ctx.step(add_one, number, undo=take_back)
     ctx.show(number)
     await ctx.signal("end")
     return number

@@ -212,3 +212,28 @@ def test_an_undo_gets_decimals_as_they_were_written(cluster, parameters):
     function.report(function.take("charge"), output="2.50")
     function.decide(outcomes=[0], end=CHOSEN)
     assert function.take("undo")["input"].endswith(f'"arguments":{amounts}' + ("}" if parameters else ',"result":2.50}'))
+
+
+def test_a_result_that_fills_a_page_of_undos_can_come_with_a_restart(cluster):
+    function = Function(cluster, {**step("reserve", **UNDONE), "input": json.dumps("x" * 6_000)})
+    decision = function.decision(function.last, outcomes=[0], end={"restart": {"input": "1", "build": "one"}})
+    assert function.report(function.take("reserve"), output="1", decision=decision) == "decided"
+
+
+def test_cancelled_steps_leave_the_record_too_and_are_resolved_before_their_undo(cluster):
+    def race(number):
+        return [{**step("reserve", **UNDONE), "input": json.dumps([number, "x" * 20_000])}, NOW]
+
+    function, count = Function(cluster, *race(0)), 40
+    for number in range(count):
+        function.report(function.take("reserve"))
+        function.decide(outcomes=[2 * number + 1], cancels=[2 * number], commands=race(number + 1) if number + 1 < count else [NOW])
+    function.decide(outcomes=[2 * count], end=CHOSEN)
+    for number in reversed(range(count)):
+        resent = function.take("reserve")
+        assert json.loads(resent["input"])[0] == number
+        function.report(resent, output=str(number))
+        undo = function.take("undo")
+        assert json.loads(undo["input"])["result"] == number
+        function.report(undo, output="null")
+    until("it has ended", lambda: function.handle.describe()["status"] == "FAILED")

@@ -549,6 +549,7 @@ export type Exchange = {
   reports?: Array<TaskReport>;
   activities?: Array<string>;
   builds?: Array<string>;
+  decisionsOnly?: boolean;
   maxTasks?: number;
   waitMillis?: number;
   workerName?: string;

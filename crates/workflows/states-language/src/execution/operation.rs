@@ -19,7 +19,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::branch::{Attempt, BranchId, Errand, Text, Timeouts, is_default, stored_bytes, text, value};
-use super::code::Pages;
 use super::fault::{DATA_LIMIT_EXCEEDED, Fault, RUNTIME};
 use super::flow::Frame;
 use super::run::{Extra, Run};
@@ -88,8 +87,8 @@ pub(super) enum Undo {
     },
     /// The arguments could not be evaluated, for this reason.
     Flawed(String),
-    /// The entry stands for finished operations of code that lie in the spool. From the fourth version on.
-    Spooled(Pages),
+    /// The entry stands for so many operations of code, which a page of the spool has or leads to. From the fourth version on.
+    Spooled { page: u64, count: usize },
 }
 
 impl Operation {
@@ -97,11 +96,14 @@ impl Operation {
         self.sent.as_ref().is_some_and(|sent| sent.doubt.is_some())
     }
 
-    pub fn pages(&self) -> Option<&Pages> {
-        match &self.undo {
-            Some(Undo::Spooled(pages)) => Some(pages),
-            _ => None,
-        }
+    /// The page of the spool that the entry stands for.
+    pub fn page(&self) -> Option<u64> {
+        if let Some(Undo::Spooled { page, .. }) = self.undo { Some(page) } else { None }
+    }
+
+    /// How many operations the entry stands for.
+    pub fn count(&self) -> usize {
+        if let Some(Undo::Spooled { count, .. }) = self.undo { count } else { 1 }
     }
 
     pub fn visit_texts(&mut self, visit: &mut dyn FnMut(&mut Text)) {
@@ -119,7 +121,7 @@ impl Operation {
         let undo = self.undo.as_ref().map_or(0, |undo| match undo {
             Undo::Armed { arguments, .. } => stored_bytes(arguments),
             Undo::Flawed(reason) => stored_bytes(reason),
-            Undo::Spooled(_) => 0,
+            Undo::Spooled { .. } => 0,
         });
         let names = self.id.len() + self.name.len() + self.role_arn.as_ref().map_or(0, String::len);
         ENTRY_BYTES + names + undo + sent.map(|text| stored_bytes(text)).sum::<usize>()

@@ -194,6 +194,12 @@ impl Execution {
         mem::take(&mut self.spooled)
     }
 
+    /// Removes all entries of a run, also those that are not committed yet: a write may not delete what it puts.
+    pub(super) fn clear_spool(&mut self, cleared: u64) {
+        self.spooled.retain(|change| !matches!(change, Spooled::Entry { run, .. } if *run == cleared));
+        self.spooled.push(Spooled::Clear(cleared));
+    }
+
     /// The call that a branch waits for, if it is that of a stream.
     pub(super) fn stream_call(&self, branch: &Branch) -> Option<Call> {
         let stream = branch.fork.as_ref()?.stream.as_ref()?;
@@ -459,8 +465,7 @@ impl Run<'_, '_> {
         let (closed, has_entries) = (stream.run, stream.successes + stream.failures > 0);
         self.execution.cancel_export(id);
         if has_entries {
-            self.execution.spooled.retain(|change| !matches!(change, Spooled::Entry { run, .. } if *run == closed));
-            self.execution.spooled.push(Spooled::Clear(closed));
+            self.execution.clear_spool(closed);
         }
     }
 }

@@ -270,7 +270,7 @@ impl Run<'_, '_> {
         let state = root.state.clone();
         self.enter(ROOT, state, input.clone());
         let Code { restarts, shown, .. } = mem::take(self.execution.code_mut());
-        self.execution.spooled.push(Spooled::Clear(restarts));
+        self.execution.clear_spool(restarts);
         self.create_code(build);
         let code = self.execution.code_mut();
         (code.restarts, code.input, code.shown, code.forgotten_events) =

@@ -20,7 +20,7 @@
 //! | `decision` | what a worker sends, and what the journal keeps |
 //! | `commands` | takes a decision, and follows its commands to their outcomes |
 //! | `tasks` | the decision task, and what else workers learn of the execution |
-//! | `undos` | keeps finished steps with an undo outside the record |
+//! | `undos` | keeps steps that may have to be undone outside the record |
 //!
 //! Rejected: a journal in the order in which outcomes arrive. A worker could not know that order before its commit, so each step would
 //! take two. Source: Azure's Durable Functions for replay, and Temporal for builds.
@@ -42,7 +42,6 @@ use serde_json::Value;
 use self::decision::Outcome;
 pub use self::decision::{DECISION_BYTES_MAX, Decision, KnownStates, SHOWN_BYTES_MAX};
 pub use self::tasks::{CodeTask, DECISIONS_SUFFIX, Journal, TaskKind};
-pub(super) use self::undos::Pages;
 use super::Execution;
 use super::branch::{Text, is_default, text, value};
 use crate::definition::{CODE_STATE, Declared};

@@ -125,7 +125,7 @@ impl Run<'_, '_> {
             let compensation = self.execution.compensation.take().expect("the branch belongs to a compensation");
             return self.close(compensation.end, previous);
         };
-        if self.execution.ledger[index].pages().is_some() {
+        if self.execution.ledger[index].page().is_some() {
             self.compensation().current = None;
             return self.read_undos(id, index);
         }

@@ -66,11 +66,11 @@ impl Execution {
             let state = if has_resumed { OperationState::Compensating } else { operation.state };
             json!({"operationId": operation.id, "stateName": operation.name, "state": state.name()})
         };
-        let listed = self.ledger.iter().enumerate().filter(|(_, operation)| operation.pages().is_none());
+        let listed = self.ledger.iter().enumerate().filter(|(_, operation)| operation.page().is_none());
         let operations: Vec<_> = listed.map(describe).collect();
-        let spooled: usize = self.ledger.iter().filter_map(Operation::pages).map(|pages| pages.count).sum();
+        let total = self.undone_count() + self.ledger.iter().map(Operation::count).sum::<usize>();
         let undone = self.ledger.iter().filter(|operation| operation.state == OperationState::Compensated).count();
-        let (done, total) = (self.undone_count() + undone, self.undone_count() + spooled + operations.len());
+        let done = self.undone_count() + undone;
         let mut description = json!({"status": status, "done": done, "total": total, "operations": operations});
         if let Some(reason) = self.parking_reason() {
             description["reason"] = reason.into();
