@@ -80,7 +80,7 @@ pub enum Command {
     JsonataWorker,
     /// Keep old versions of what changes, and details that stay with the version that they were written for.
     Version(WithVerb<version::VersionCommand>),
-    /// Create, start and follow workflows: definitions in the Amazon States Language, and code.
+    /// Create workflows in the Amazon States Language; start and follow those, and workflows that are code.
     Workflow(WithVerb<workflows::WorkflowCommand>),
     /// Run a command for each task of a workflow's activity: JSON in, JSON out.
     Worker(WithArgs<worker::WorkerArgs>),
