@@ -11,12 +11,19 @@ from rig import PATIENCE_S, Dev, Process, until
 from .processes import states_in_session
 
 
+def demo(binary, folder):
+    """Linux shares the cores among sessions. The demo has some twenty processes in one, and other tests have one for each process."""
+    dev = Dev(binary, folder, flags=["--demo"])
+    dev.prefix = ["/bin/sh", "-c", '{ echo -10 >/proc/self/autogroup; } 2>/dev/null; exec "$@"', "demo"]
+    return dev.up()
+
+
 def listed(dev, *words):
     return json.loads(dev.quorate(*words, "--output", "json"))
 
 
 def test_each_claim_of_the_tour_holds_and_one_can_fail(binary, folder):
-    dev = Dev(binary, folder, flags=["--demo"]).up()
+    dev = demo(binary, folder)
     done = dev.attempt("tour", timeout=3 * PATIENCE_S)
     assert done.returncode == 0 and done.stdout.endswith("All claims have held.\n"), done.stdout + done.stderr
     steps = dev[2].do("GET /v1/dev/tour").json()["steps"]
@@ -38,7 +45,7 @@ def test_each_claim_of_the_tour_holds_and_one_can_fail(binary, folder):
 
 
 def test_the_demo_has_every_system_ends_all_of_it_and_starts_again(binary, folder):
-    dev = Dev(binary, folder, flags=["--demo"]).up()
+    dev = demo(binary, folder)
     session = dev.process.pid
     assert "A sample is left out" not in dev.process.said()
     kinds = {keyspace["replication"] for keyspace in listed(dev, "keyspace", "list")["keyspaces"]}
