@@ -135,7 +135,14 @@ def test_code_has_the_rights_of_its_author_and_takes_decisions_only_from_that_us
     assert decide(author, outcomes=[0], end={"output": "1"})[0]["error"] == "States.Permissions"
 
     foreign = {"name": "pack", "state": json.dumps(task("pack")), "input": "1"}
-    for client, command, words in ((root, put("shop/code"), "is not the user who had registered"), (author, foreign, "may not run the activity")):
+    step = {"name": "weigh", "state": json.dumps({"Type": "Task", "Resource": f"{ARN}:activity:weigh/step"}), "input": "1"}
+    root.request("PUT", "/v1/activities/weigh", "{}")
+    assert root.request("PUT", "/v1/activities/weigh/limit", '{"concurrency": 1}')[0] == 200
+    for client, command, words in (
+        (root, put("shop/code"), "is not the user who had registered"),
+        (author, foreign, "may not run the activity"),
+        (author, step, "weigh, whose limit counts each step"),
+    ):
         handle = runner.start("shop-code")
         decide(client, commands=[command])
         assert words in handle.describe()["compensation"]["reason"]

@@ -162,10 +162,16 @@ impl Policies {
     /// # Errors
     /// See [`Error`].
     pub async fn learn_limit_of(&self, arn: &str) -> Result<(), Error> {
-        if self.last().is_none_or(|known| known.limited(arn).is_none()) {
+        if !self.is_limited(arn) {
             Box::pin(self.refresh()).await?;
         }
         Ok(())
+    }
+
+    /// Whether this node knows that the subject with this ARN has a limit.
+    #[must_use]
+    pub fn is_limited(&self, arn: &str) -> bool {
+        lock(&self.known).as_ref().is_some_and(|known| known.limited(arn).is_some())
     }
 
     /// Only the first call after a start of the node has to read.

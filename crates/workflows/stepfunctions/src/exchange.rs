@@ -1,7 +1,7 @@
 //! The request of our own protocol for workers: reports on several tasks, and the wish for the next ones. `quorate_herd::Exchange` has
 //! the rules.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -89,11 +89,16 @@ impl Api {
     async fn permitted_decision(&self, text: &str, caller: &dyn Caller) -> Result<Decision, String> {
         let parsed = Decision::parse(text, &mut *self.known_states.lock().await);
         let decision = parsed.map_err(|why| format!("The code has made a decision that is not valid: {why}."))?;
-        let activities: BTreeSet<_> = decision.states.iter().flat_map(|state| state.activities()).collect();
-        for arn in activities {
+        let mut uses = BTreeMap::new();
+        for state in &decision.states {
+            let limited = state.namesakes().filter(|arn| self.herd.policies.is_limited(arn));
+            uses.extend(limited.map(|arn| (arn, ", whose limit counts each step with that name")));
+            uses.extend(state.activities().map(|arn| (arn, "")));
+        }
+        for (arn, why) in uses {
             let name = arn.split_once(":activity:").map(|(_, name)| name);
             if !caller.may(Need::Activity(Right::Run, name)).await {
-                return Err(format!("The user of its worker may not run the activity {arn}."));
+                return Err(format!("The user of its worker may not run the activity {arn}{why}."));
             }
         }
         Ok(decision)

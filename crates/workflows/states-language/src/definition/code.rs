@@ -40,6 +40,11 @@ impl Declared {
     pub fn activities(&self) -> impl Iterator<Item = &str> {
         self.state.activities().filter(|arn| !arn.ends_with(STEP_SUFFIX))
     }
+
+    /// The ARNs of the activities that are named like its steps. A step counts for the limit of such an activity.
+    pub fn namesakes(&self) -> impl Iterator<Item = &str> {
+        self.state.activities().filter_map(|arn| arn.strip_suffix(STEP_SUFFIX))
+    }
 }
 
 impl TryFrom<String> for Declared {
