@@ -376,6 +376,8 @@ def test_code_that_does_not_fit_parks_until_a_redrive_names_a_build_that_does(cl
     builds.start("buggy")
     cluster[0].quorate("workflow", "redrive", f"moves:{handle.name}", "--build", "buggy")
     assert "KeyError: 'missing'" in parked(handle)
+    shown = [line.split() for line in cluster[0].quorate("workflow", "show", f"moves:{handle.name}").splitlines()]
+    assert ["status", "PARKED"] in shown and ["File"] in [words[:1] for words in shown] and shown[-1][-2] == "--build"
     builds.start("fits")
     cluster[0].quorate("workflow", "redrive", f"moves:{handle.name}", "--build", "fits")
     assert handle.result(PATIENCE_S) == ["old", "fits"]

@@ -203,13 +203,14 @@ fn conclude(service: &Service, execution: &Value) -> anyhow::Result<()> {
     service.print(execution, execution["output"].as_str().map(document))?;
     let name = short(&execution["executionArn"]);
     if is_parked(execution) {
-        let reason = word(&execution["compensation"]["reason"]);
-        if is_parked_by_code(execution) {
-            bail!(
-                "{name} is parked: {reason}\nStart a worker with code that fits, and run `quorate workflow redrive {name} --build BUILD`"
-            );
+        if let Some(lines) = report_of_parked_code(execution) {
+            bail!("{}", lines.join("\n"));
         }
-        bail!("the compensation of {name} is parked: {reason}\n{}", advice(&name));
+        bail!(
+            "the compensation of {name} is parked: {}\n{}",
+            word(&execution["compensation"]["reason"]),
+            advice(&name)
+        );
     }
     if execution["status"] != "SUCCEEDED" {
         let parts = ["status", "error", "cause"].map(|key| word(&execution[key]));
@@ -224,9 +225,20 @@ fn is_parked_by_code(execution: &Value) -> bool {
     is_parked(execution) && execution["compensation"]["endsAs"].is_null() && execution["build"].is_string()
 }
 
+/// Why its code has parked it, and what to do. A traceback keeps its lines, which are indented so that none looks like ours.
+fn report_of_parked_code(execution: &Value) -> Option<Vec<String>> {
+    let reason = execution["compensation"]["reason"].as_str().filter(|_| is_parked_by_code(execution))?;
+    let name = short(&execution["executionArn"]);
+    let mut lines = vec![format!("{name} is parked:")];
+    lines.extend(reason.trim_end().lines().map(|line| format!("    {line}")));
+    lines.push(format!("Start a worker with code that fits, and run `quorate workflow redrive {name} --build BUILD`"));
+    Some(lines)
+}
+
 pub(super) async fn show(service: &Service, arn: &str) -> anyhow::Result<()> {
     let execution = service.describe_execution(arn).await?;
-    let compensation = &execution["compensation"];
+    let report = report_of_parked_code(&execution);
+    let compensation = if report.is_some() { &Value::Null } else { &execution["compensation"] };
     let progress = |status: &str| format!("{status}, {} of {} undone", compensation["done"], compensation["total"]);
     let failing = &compensation["failing"];
     let attempts = |error: &str| format!("{error} (attempts in a row: {})", failing["attempts"]);
@@ -238,7 +250,7 @@ pub(super) async fn show(service: &Service, arn: &str) -> anyhow::Result<()> {
         execution["labels"].as_object().into_iter().flatten().map(|(name, value)| format!("{name}={}", word(value)));
     let known = [
         ("execution", short(&execution["executionArn"])),
-        ("status", word(&execution["status"])),
+        ("status", if report.is_some() { "PARKED".to_owned() } else { word(&execution["status"]) }),
         ("mocked by", word(&execution["testCase"])),
         ("build", word(&execution["build"])),
         ("state", word(&execution["state"])),
@@ -249,14 +261,7 @@ pub(super) async fn show(service: &Service, arn: &str) -> anyhow::Result<()> {
         ("labels", Vec::from_iter(labels).join(", ")),
         ("priority", word(&execution["priority"])),
         ("trace", word(&execution["traceId"])),
-        (
-            "compensation",
-            compensation["status"]
-                .as_str()
-                .filter(|_| !is_parked_by_code(&execution))
-                .map(progress)
-                .unwrap_or_default(),
-        ),
+        ("compensation", compensation["status"].as_str().map(progress).unwrap_or_default()),
         ("failing", failing["error"].as_str().map(attempts).unwrap_or_default()),
         ("last error", if execution["status"] == "RUNNING" { last_error(service, arn).await } else { String::new() }),
         ("waits for", children(compensation)),
@@ -270,6 +275,7 @@ pub(super) async fn show(service: &Service, arn: &str) -> anyhow::Result<()> {
         ("cause", word(&execution["cause"])),
     ];
     let mut lines = facts(&known);
+    lines.extend(report.into_iter().flatten().map(Line::from));
     lines.extend(map_runs::warnings(service, arn).await.into_iter().map(Line::from));
     service.print(&execution, lines)
 }
