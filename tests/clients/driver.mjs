@@ -95,7 +95,7 @@ const calls = {
     return running;
   },
 
-  workflow_start: async ({ workflow, name, payload }) => (await client.start(workflow, payload, { name })).name,
+  workflow_start: async ({ workflow, payload, name, labels, priority }) => (await client.start(workflow, payload, { name, labels, priority })).name,
   workflow_result: ({ workflow, name }) => client.execution(workflow, name).result(),
   async workflow_describe({ workflow, name }) {
     const execution = client.execution(workflow, name);

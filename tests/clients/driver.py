@@ -104,8 +104,8 @@ class Calls:
         self.worker.stop()
         self.running.result()
 
-    def workflow_start(self, workflow: str, payload: Any, name: str | None = None) -> Any:
-        return self.client.start(workflow, payload, name=name).name
+    def workflow_start(self, workflow: str, payload: Any, name: str | None = None, labels: dict[str, str] | None = None, priority: int = 0) -> Any:
+        return self.client.start(workflow, payload, name=name, labels=labels, priority=priority).name
 
     def workflow_result(self, workflow: str, name: str) -> Any:
         return self.client.execution(workflow, name).result()

@@ -79,6 +79,13 @@ def test_an_execution_that_is_stopped_or_missing_has_no_result(client, shared, n
         client.workflow_result(workflow=name, name="missing")
 
 
+def test_a_start_has_labels_and_a_priority(client, shared, name):
+    create_with_signal(shared, name)
+    client.workflow_start(workflow=name, name="urgent", payload={}, labels={"customer": "7"}, priority=-3)
+    described = json.loads(shared.request(f"GET /v1/executions/{name}:urgent").text)
+    assert (described["labels"], described["priority"]) == ({"customer": "7"}, -3)
+
+
 def test_a_handle_reads_the_state_of_a_workflow_that_is_code(client, shared, folder, name):
     environment = {"QUORATE_ENDPOINTS": shared.address, "PYTHONPATH": str(ROOT / "clients/python")}
     app = Process(folder / "app.log").spawn(sys.executable, Path(__file__).with_name("adder.py"), name, environment=environment)

@@ -241,7 +241,11 @@ async fn obey(client: Client, input: Value, task: Task) -> Result<Value, Failure
 }
 
 async fn on_workflow(client: &Client, verb: &str, call: &Value) -> Result<Value, Error> {
-    let workflow = client.workflow::<Value, Value>(text(call, "workflow"));
+    let mut workflow = client.workflow::<Value, Value>(text(call, "workflow"));
+    for name in call["labels"].as_object().into_iter().flat_map(|labels| labels.keys()) {
+        workflow = workflow.label(name, text(&call["labels"], name));
+    }
+    let workflow = workflow.priority(serde_json::from_value(call["priority"].clone()).unwrap_or(0));
     let execution: Execution = workflow.execution(text(call, "name"));
     let payload = &call["payload"];
     match (verb, call["name"].as_str(), call["id"].as_str()) {

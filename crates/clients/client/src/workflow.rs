@@ -43,7 +43,7 @@ impl Client {
     /// The workflow with this name or ARN, which takes an `I` and returns an `O`. A version or an alias may follow, as in `loan:prod`.
     #[must_use]
     pub fn workflow<I, O>(&self, name: impl Into<String>) -> Workflow<I, O> {
-        Workflow { client: self.clone(), name: name.into(), types: PhantomData }
+        Workflow { client: self.clone(), name: name.into(), labels: BTreeMap::new(), priority: 0, types: PhantomData }
     }
 }
 
@@ -52,10 +52,25 @@ impl Client {
 pub struct Workflow<I = Value, O = Value> {
     client: Client,
     name: String,
+    labels: BTreeMap<String, String>,
+    priority: i8,
     types: PhantomData<fn(&I) -> O>,
 }
 
 impl<I: Serialize, O> Workflow<I, O> {
+    /// Gives the executions that it starts a label, by which they can be listed.
+    #[must_use]
+    pub fn label(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.labels.insert(name.into(), value.into());
+        self
+    }
+
+    /// Gives them a priority from -100 to 100, instead of 0. The higher number goes first.
+    #[must_use]
+    pub fn priority(self, priority: i8) -> Self {
+        Self { priority, ..self }
+    }
+
     /// Starts an execution with a random name.
     ///
     /// # Errors
@@ -73,7 +88,8 @@ impl<I: Serialize, O> Workflow<I, O> {
         let input = to_text("input", input)?;
         let execution = self.execution(name);
         let path = format!("/v1/workflows/{}/executions", encoded(&self.name));
-        let answer = post(&self.client, &path, &json!({ "name": name, "input": input })).await?;
+        let start = json!({ "name": name, "input": input, "labels": self.labels, "priority": self.priority });
+        let answer = post(&self.client, &path, &start).await?;
         // The cluster itself accepts a repeated start only while the execution runs, and only with the same text.
         if exception_in(&answer).as_deref() == Some("ExecutionAlreadyExists") {
             let existing = execution.describe().await.map_err(|error| match error {
