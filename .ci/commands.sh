@@ -246,10 +246,10 @@ jlb_long() {
         "${PYTEST[@]}" -n 0 -s -m long tests/jlb
 }
 
-# Half an hour, which is the least that judges growth. `cargo xtask lab soak` runs for longer.
+# The hour that a release needs. `cargo xtask lab soak` takes other lengths and seeds.
 soak() {
     command -v faketime >/dev/null || { apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq install -y --no-install-recommends faketime; } &&
-        "${PYTEST[@]}" tests/soak/test_soak.py -n 0 -s -m long --hours=0.5
+        "${PYTEST[@]}" tests/soak/test_soak.py -n 0 -s -m long --hours=1
 }
 
 "$@"
