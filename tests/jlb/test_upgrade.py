@@ -6,6 +6,7 @@ import time
 import pytest
 from rig.programs import release
 
+from .conftest import lab_or_skip
 from .load import Traffic, serve
 from .network import SERVICE, until
 
@@ -14,6 +15,13 @@ from .network import SERVICE, until
 def old(request):
     """Built before the lab is open, in which cargo could fetch nothing."""
     return release(request.param)
+
+
+@pytest.fixture
+def lab(binary, folder):
+    """One for each release, so that the second is neither built in the lab of the first, nor joins its fleet."""
+    with lab_or_skip(binary) as lab:
+        yield lab
 
 
 @pytest.mark.long
