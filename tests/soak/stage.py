@@ -148,10 +148,11 @@ class Stage:
         alive = {row["node"] for row in self.get("nodes")["nodes"] if row["standing"] == "alive"}
         if not numbers <= alive:
             return f"the nodes {numbers - alive} are not alive"
-        for chain in self.get("chains")["chains"]:
+        known = self.get("chains")
+        for chain in known["chains"]:
             members = {member["node"] for member in chain["members"]}
             if len(members) != chain["wanted"] or not members <= numbers or chain.get("joiner"):
-                return f"the chain {chain['keyspace']} has the members {members} and the joiner {chain.get('joiner')}"
+                return f"the chain {chain['keyspace']} has the members {members} and the joiner {chain.get('joiner')}; unfit: {known.get('unfit')}"
         for node in self.nodes:
             for prefix in PREFIXES:
                 answer = node.request(f"GET /v1/kv/{prefix}absent", timeout=10)

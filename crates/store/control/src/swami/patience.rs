@@ -28,7 +28,7 @@ use core::time::Duration;
 
 use quorate_model::time::Punctuality;
 use quorate_model::{Instant, NodeId};
-use quorate_protocols::chain::membership::Asked;
+use quorate_protocols::chain::membership::{Asked, Report};
 
 use super::reports::Reports;
 use super::system::{CHAIN_COUNT_MAX, CHAIN_LENGTH_MAX, State};
@@ -111,6 +111,14 @@ impl Patience {
             self.running_since = now;
         }
         was_paused
+    }
+
+    /// Records a report, before the renewal that it carries; see [`Reports::on_report`]. Only a silence for which a member would have to leave
+    /// renews a probation. With a stricter measure, the pauses of a busy cluster would keep a healthy node out for ever.
+    pub fn on_report(&mut self, chain: u32, node: NodeId, report: Report, now: Instant) -> bool {
+        let silence = now - self.silent_since(chain, node);
+        let was_silent = silence > FAST_TIMEOUT_MAX && silence > self.timeout(chain);
+        self.reports.on_report(chain, node, report, was_silent, now)
     }
 
     /// Records that a node asked for a lease. `is_placed` says whether the node believes that it is in the chain.

@@ -15,7 +15,7 @@ use quorate_protocols::operation::hanging_sync_limit;
 
 use super::Mutant;
 use super::judge::{Case, Seen};
-use super::patience::{FAST_TIMEOUT_MAX, MEMBER_COUNT_MAX};
+use super::patience::MEMBER_COUNT_MAX;
 use super::picture::{Picture, Trouble, Unfit};
 use super::system::State;
 
@@ -100,13 +100,13 @@ impl Record {
 }
 
 impl Reports {
-    /// Records the report of a node. Returns whether it may show a new trouble, which should not wait for the next check.
-    pub fn on_report(&mut self, chain: u32, node: NodeId, report: Report, now: Instant) -> bool {
+    /// Records the report of a node, which may end a silence. Returns whether it may show a new trouble, which should not wait for the next check.
+    pub fn on_report(&mut self, chain: u32, node: NodeId, report: Report, was_silent: bool, now: Instant) -> bool {
         let mut is_alarming = false;
         let known = self.records.get_mut(&(chain, node));
         match known.map(|known| (known.report.asked.epoch.cmp(&report.asked.epoch), known)) {
             Some((core::cmp::Ordering::Equal, known)) if known.report.asked.at <= report.asked.at => {
-                if let Some(trouble) = known.trouble.filter(|_| now - known.heard > FAST_TIMEOUT_MAX) {
+                if let Some(trouble) = known.trouble.filter(|_| was_silent || known.has_lapsed) {
                     known.begin_probation(trouble, now); // it has not been well meanwhile
                 }
                 if known.report.progress != report.progress {

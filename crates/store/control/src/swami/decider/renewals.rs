@@ -28,7 +28,7 @@ impl Swami {
         for (working, _) in report.condition.reach.working.iter().filter(|(_, keyspace)| *keyspace == number) {
             self.wait_for_work(number, *working, cx.now);
         }
-        let is_alarming = self.patience.as_mut().is_some_and(|it| it.reports.on_report(number, node, report, cx.now));
+        let is_alarming = self.patience.as_mut().is_some_and(|it| it.on_report(number, node, report, cx.now));
         // So the lease of such a node has run out by the time that its own report, which takes the same bad links, confirms the trouble.
         if !self.patience.as_ref().is_some_and(|it| it.reports.is_unreached(number, node, cx.now)) {
             self.on_renew(number, node, asked, prefix_len, cx);

@@ -5,6 +5,7 @@ use alloc::format;
 use quorate_model::{LEVEL_MAX, Machine as _};
 use quorate_protocols::chain::membership::Asked;
 
+use super::super::patience::Patience;
 use super::super::placement::PlacementCommand;
 use super::super::{Addresses, Command, Founded, System};
 use super::*;
@@ -17,8 +18,10 @@ const fn millis(count: u64) -> Duration {
 /// A chain of all nodes.
 struct Scene {
     system: System,
-    reports: Reports,
+    patience: Patience,
     now: Instant,
+    /// The nodes that send no reports.
+    silent: &'static [u32],
     invited: Option<(NodeId, Instant)>,
 }
 
@@ -30,7 +33,8 @@ impl Scene {
         let mut system = System::default();
         system.apply(0, &Command::Found { nodes, chains: [(0, founded)].into() });
         system.apply(0, &Command::Level(LEVEL_MAX));
-        let mut scene = Self { system, reports: Reports::default(), now: Instant(0), invited: None };
+        let patience = Patience::new(millis(2_000), millis(100));
+        let mut scene = Self { system, patience, now: Instant(0), silent: &[], invited: None };
         assert_eq!(scene.unfit_after(2_000, |_, _| {}), []);
         scene
     }
@@ -40,12 +44,15 @@ impl Scene {
         let mut unfit = BTreeMap::new();
         for _ in 0..duration_ms / 50 {
             self.now = self.now + millis(50);
-            for node in self.system.state().nodes.keys() {
+            self.patience.step(self.now);
+            for node in self.system.state().nodes.keys().filter(|node| !self.silent.contains(&node.0)) {
                 let mut report = Report::of_pace(Asked { epoch: 1, at: self.now }, 1, Pace::default());
                 alter(node.0, &mut report);
-                self.reports.on_report(0, *node, report, self.now);
+                let (asked, is_placed) = (report.asked, report.prefix_len > 0);
+                self.patience.on_report(0, *node, report, self.now);
+                self.patience.on_renew(0, *node, asked, is_placed, self.now);
             }
-            unfit = self.reports.judge(self.system.state(), 0, self.invited, Duration::ZERO, self.now);
+            unfit = self.patience.reports.judge(self.system.state(), 0, self.invited, Duration::ZERO, self.now);
         }
         unfit.into_iter().map(|(node, unfit)| (node.0, unfit.trouble)).collect()
     }
@@ -188,17 +195,21 @@ fn the_requests_of_a_node_count_for_nothing_while_a_majority_that_reaches_a_majo
     ] {
         let mut scene = Scene::new(unreached.len() as u32);
         scene.unfit_after(50, missing(unreached));
-        let nodes = (1..=unreached.len() as u32).filter(|node| scene.reports.is_unreached(0, NodeId(*node), scene.now));
+        let nodes = (1..=unreached.len() as u32)
+            .filter(|node| scene.patience.reports.is_unreached(0, NodeId(*node), scene.now));
         assert_eq!(nodes.collect::<Vec<_>>(), unheard, "{unreached:?}");
     }
     let mut scene = Scene::new(3);
     scene.unfit_after(50, missing(&[&[3, 9], &[3, 9], &[9]]));
-    assert!(scene.reports.is_unreached(0, NodeId(3), scene.now), "node 9 has nothing to do with the chain");
+    assert!(scene.patience.reports.is_unreached(0, NodeId(3), scene.now), "node 9 has nothing to do with the chain");
     scene.unfit_after(50, |node, report| {
         missing(&[&[3], &[3], &[]])(node, report);
         report.prefix_len = u64::from(node > 1);
     });
-    assert!(!scene.reports.is_unreached(0, NodeId(3), scene.now), "node 2 may be the joiner of the only member");
+    assert!(
+        !scene.patience.reports.is_unreached(0, NodeId(3), scene.now),
+        "node 2 may be the joiner of the only member"
+    );
 }
 
 /// Idle members have no recent sync, so on a busy machine any other node looks slower than they are.
@@ -267,7 +278,40 @@ fn a_distant_node_has_no_probation_when_the_operator_wants_writes_to_wait_for_it
 fn a_silent_node_is_on_probation_only_when_it_is_heard_again() {
     let mut scene = Scene::new(3);
     scene.now = scene.now + millis(200);
-    scene.reports.on_lapsed(0, NodeId(3), millis(100), scene.now);
-    assert!(scene.reports.judge(scene.system.state(), 0, None, Duration::ZERO, scene.now).is_empty(), "it may be dead");
+    scene.patience.reports.on_lapsed(0, NodeId(3), millis(100), scene.now);
+    assert!(
+        scene.patience.reports.judge(scene.system.state(), 0, None, Duration::ZERO, scene.now).is_empty(),
+        "it may be dead"
+    );
     assert_eq!(scene.unfit_after(50, |_, _| {}), [(3, Trouble::Silence)]);
+}
+
+#[test]
+fn only_a_silence_that_would_remove_a_member_renews_a_probation() {
+    let is_on_probation_after = |pause: fn(&mut Scene)| {
+        let mut scene = Scene::new(3);
+        assert_eq!(scene.nodes_after(50, missing(&[&[3], &[3], &[1, 2]])), [3]);
+        let mut round = || {
+            pause(&mut scene);
+            scene.silent = &[];
+            scene.nodes_after(1_500, |_, _| {}) == [3]
+        };
+        [round(), round(), round(), round()][3]
+    };
+    assert!(is_on_probation_after(|scene| {
+        scene.silent = &[3];
+        scene.nodes_after(500, |_, _| {});
+    }));
+    assert!(!is_on_probation_after(|scene| scene.now = scene.now + millis(500)), "the swami has stood still");
+    assert!(!is_on_probation_after(|scene| {
+        scene.silent = &[1, 2, 3]; // the cluster is busy
+        scene.nodes_after(500, |_, _| {});
+    }));
+    assert!(!is_on_probation_after(|scene| {
+        scene.silent = &[3];
+        for _ in 0..10 {
+            scene.nodes_after(50, |_, _| {});
+            scene.patience.on_work(0, NodeId(3), scene.now);
+        }
+    }));
 }
