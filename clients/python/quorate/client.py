@@ -30,7 +30,7 @@ from .keys import Entry, Fenced, Listing
 from .lease import Lease
 from .lock import Lock
 from .login import LOGIN_PATH, Login
-from .node import ANSWER_WITHIN_S, Body, Headers, Unanswered, addresses, ask, whole
+from .node import ANSWER_WITHIN_S, Body, Headers, Node, Unanswered, addresses, whole
 from .target import Target
 from .txn import Compare, Delete, Operation, Outcome, Put
 from .watch import Watch
@@ -91,12 +91,12 @@ class Client:
         """
         if not isinstance(tls, (ssl.SSLContext, type(None))):
             raise TypeError("`tls` takes a context, such as ssl.create_default_context(cafile='ca.crt')")
-        self._tls = tls
         self._login = None if user is None else Login(user, password)
         if endpoints is None:
             endpoints = addresses(os.environ.get("QUORATE_ENDPOINTS", "")) or DEFAULT_ENDPOINTS
         self._endpoints = addresses(endpoints)
-        self.node_count = len(self._endpoints)
+        self._nodes = [Node(address, tls) for address in self._endpoints]
+        self.node_count = len(self._nodes)
         self._first = 0
 
     def lock(
@@ -265,7 +265,7 @@ class Client:
             at = (first + step) % self.node_count
             patience = ALIVE_WITHIN_S if step + 1 < self.node_count else ANSWER_WITHIN_S
             try:
-                status, answer = self._ask_node(self._endpoints[at], patience, timeout, method, path, body, headers)
+                status, answer = self._ask_node(self._nodes[at], patience, timeout, method, path, body, headers)
             except Unreachable as error:
                 why.append(str(error))
                 is_unknown |= isinstance(error, Unknown)
@@ -286,14 +286,14 @@ class Client:
         raise Unreachable("no node answers: " + "; ".join(why))
 
     def _ask_node(
-        self, address: str, patience: float, timeout: float | None, method: str, path: str, body: bytes | None, headers: dict[str, Any]
+        self, node: Node, patience: float, timeout: float | None, method: str, path: str, body: bytes | None, headers: dict[str, Any]
     ) -> tuple[int, Any]:
         """What one node answers, after a login if that is needed."""
 
         def request(credentials: dict[str, str]) -> tuple[int, Any]:
-            return ask(address, self._tls, patience, timeout, method, path, body, {**credentials, **headers})
+            return node.ask(patience, timeout, method, path, body, {**credentials, **headers})
 
         def log_in(login: bytes) -> tuple[int, Any]:
-            return ask(address, self._tls, patience, timeout and max(timeout, LOGIN_WITHIN_S), "POST", LOGIN_PATH, login, {})
+            return node.ask(patience, timeout and max(timeout, LOGIN_WITHIN_S), "POST", LOGIN_PATH, login, {})
 
         return self._login.send(request, log_in, timeout) if self._login else request({})

@@ -1,18 +1,21 @@
 """One request to one node, and whether it may have been done when no answer comes.
 
 A node that stands still (its machine is moved, or a debugger holds it) takes connections and requests all the same, and does what it was asked
-when it wakes. So each connection is first asked for what any node answers at once, and gets the request only after that.
+when it wakes. So before each request, its connection is asked for what any node answers at once. That also finds a kept connection that has ended.
 """
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import functools
 import http.client
 import json
+import os
 import socket
 import ssl
 import time
+import weakref
 from collections.abc import Generator, Iterable, Mapping
 from typing import IO, Any, Union
 
@@ -27,7 +30,11 @@ KEEP_ALIVE_PATH = "/v3/lease/keepalive"
 EVENT_STREAM = "text/event-stream"
 #: How long a stream may be silent before its node counts as gone, in seconds. A node sends a heartbeat at least every 15 s.
 STREAM_SILENCE_MAX_S = 20.0
+#: How many idle connections to a node are kept, and for how many seconds they can be used again.
+IDLE_CONNECTIONS_MAX = 64
+IDLE_MAX_S = 30.0
 
+Idle = collections.deque[tuple[http.client.HTTPConnection, int, float]]
 Body = Union[str, bytes, IO[bytes], Iterable[bytes], None]
 Headers = Mapping[str, Union[str, bytes, int, None]]
 
@@ -98,60 +105,99 @@ def system_tls() -> ssl.SSLContext:
     return ssl.create_default_context()
 
 
-def connected(address: str, tls: ssl.SSLContext | None, patience: float, timeout: float | None) -> http.client.HTTPConnection:
-    """A connection to a node that answers, ready for a request that may take until `timeout` is over."""
-    scheme, _, host = address.rpartition("://")
-    if scheme.lower() not in ("", "https"):
-        raise ValueError("an address begins with http:// or https://")
-    began, within = time.monotonic(), patience if timeout is None else min(patience, timeout)
-    connection: http.client.HTTPConnection
-    if scheme or tls:
-        connection = http.client.HTTPSConnection(host, timeout=within, context=tls or system_tls())
-    else:
-        connection = http.client.HTTPConnection(host, timeout=within)
+class Node:
+    """A node, and the connections to it that wait for another request. Any thread may ask it."""
+
+    def __init__(self, address: str, tls: ssl.SSLContext | None) -> None:
+        self.address, self._tls = address, tls
+        #: Each has the process that opened it, and the time of its last answer. The newest is at the end.
+        self._idle: Idle = collections.deque()
+        weakref.finalize(self, close_all, self._idle)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Node, (self.address, self._tls)
+
+    def ask(self, patience: float, timeout: float | None, method: str, path: str, body: bytes | None, headers: dict[str, Any]) -> tuple[int, Any]:
+        """The status and what it answers. Raises `Unreachable` if it did nothing, and `Unknown` if it may have done what it was asked.
+
+        It has `patience` to say that it is there, and `timeout` for all. A request that accepts `EVENT_STREAM` gets an `EventStream`.
+        """
+        began = time.monotonic()
+        try:
+            connection = self._connected(began + (patience if timeout is None else min(patience, timeout)))
+        except (OSError, ValueError, http.client.HTTPException) as error:
+            raise Unreachable(f"{self.address}: {error}") from error
+        with contextlib.ExitStack() as resources:
+            resources.callback(connection.close)
+            try:
+                limit(connection, None if timeout is None else began + timeout)
+                connection.request(method, path, body=body, headers=headers)
+                sock = connection.sock  # the connection forgets it if the node announces that it will close
+                response = resources.enter_context(connection.getresponse())
+                if response.status == 200 and headers.get("accept") == EVENT_STREAM:
+                    return 200, EventStream(self.address, sock, response, resources.pop_all())
+                status, text = response.status, response.read()
+            except (ValueError, http.client.InvalidURL) as error:
+                raise Unreachable(f"{self.address}: {error}") from error  # it has no form in HTTP, and was not sent
+            except (OSError, http.client.HTTPException) as error:
+                close_all(self._idle)
+                raise Unanswered(f"{self.address}: {error}") from error
+            if connection.sock is not None and len(self._idle) < IDLE_CONNECTIONS_MAX:
+                resources.pop_all()
+                response.close()
+                self._idle.append((connection, os.getpid(), time.monotonic()))
+        return interpreted(self.address, path, status, text)
+
+    def _connected(self, until: float) -> http.client.HTTPConnection:
+        """A connection on which the node has just answered."""
+        with contextlib.suppress(IndexError):
+            connection, process, answered = self._idle.pop()
+            try:
+                # A forked process shares the sockets of its parent, and a firewall forgets a silent connection.
+                if process == os.getpid() and time.monotonic() - answered < IDLE_MAX_S:
+                    return probed(connection, until)
+            except (OSError, http.client.HTTPException):
+                if time.monotonic() >= until:
+                    close_all(self._idle)
+                    raise
+            connection.close()  # it may be from before a restart of the node, and the others are older
+            close_all(self._idle)
+        scheme, _, host = self.address.rpartition("://")
+        if scheme.lower() not in ("", "https"):
+            raise ValueError("an address begins with http:// or https://")
+        if scheme or self._tls:
+            return probed(http.client.HTTPSConnection(host, context=self._tls or system_tls()), until)
+        return probed(http.client.HTTPConnection(host), until)
+
+
+def close_all(idle: Idle) -> None:
+    """Empties it, also while other threads take from it."""
+    with contextlib.suppress(IndexError):
+        while True:
+            idle.pop()[0].close()
+
+
+def limit(connection: http.client.HTTPConnection, until: float | None) -> None:
+    """Lets it wait for as long as there is left until then."""
+    connection.timeout = None if until is None else max(0.001, until - time.monotonic())
+    if connection.sock is not None:
+        connection.sock.settimeout(connection.timeout)
+
+
+def probed(connection: http.client.HTTPConnection, until: float) -> http.client.HTTPConnection:
+    """Asks whether the node is there. Closes the connection if not."""
     try:
+        limit(connection, until)
         connection.request("GET", ALIVE_PATH)
         connection.getresponse().read()
     except BaseException:
         connection.close()
         raise
-    connection.timeout = None if timeout is None else max(0.001, timeout - (time.monotonic() - began))
-    if connection.sock is not None:
-        connection.sock.settimeout(connection.timeout)
     return connection
 
 
-def ask(
-    address: str,
-    tls: ssl.SSLContext | None,
-    patience: float,
-    timeout: float | None,
-    method: str,
-    path: str,
-    body: bytes | None,
-    headers: dict[str, Any],
-) -> tuple[int, Any]:
-    """The status and what a node answers. Raises `Unreachable` if it did nothing, and `Unknown` if it may have done what it was asked.
-
-    The node has `patience` to say that it is there, and `timeout` for all. A request that accepts `EVENT_STREAM` gets an `EventStream`.
-    """
-    try:
-        connection = connected(address, tls, patience, timeout)
-    except (OSError, ValueError, http.client.HTTPException) as error:
-        raise Unreachable(f"{address}: {error}") from error
-    with contextlib.ExitStack() as resources:
-        resources.callback(connection.close)
-        try:
-            connection.request(method, path, body=body, headers=headers)
-            sock = connection.sock  # the connection forgets it if the node announces that it will close
-            response = resources.enter_context(connection.getresponse())
-            if response.status == 200 and headers.get("accept") == EVENT_STREAM:
-                return 200, EventStream(address, sock, response, resources.pop_all())
-            status, text = response.status, response.read()
-        except (ValueError, http.client.InvalidURL) as error:
-            raise Unreachable(f"{address}: {error}") from error  # it has no form in HTTP, and was not sent
-        except (OSError, http.client.HTTPException) as error:
-            raise Unanswered(f"{address}: {error}") from error
+def interpreted(address: str, path: str, status: int, text: bytes) -> tuple[int, Any]:
+    """The status and the content of an answer, unless it says that the node could not serve the request."""
     try:
         answer = json.loads(text or b"{}")
     except ValueError:

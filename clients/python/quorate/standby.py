@@ -11,7 +11,7 @@ import threading
 
 from .client import EXCHANGE_PATH, Client
 from .errors import Unreachable
-from .node import ANSWER_WITHIN_S
+from .node import ANSWER_WITHIN_S, Node
 
 
 class Standby:
@@ -30,12 +30,12 @@ class Standby:
         for at in ((first + 1 + step) % count for step in range(count)):
             if self._turns[at].acquire(blocking=False):
                 try:
-                    if all(self._is_served(self._client._endpoints[at], body) for body in bodies):
+                    if all(self._is_served(self._client._nodes[at], body) for body in bodies):
                         return
                 finally:
                     self._turns[at].release()
 
-    def _is_served(self, address: str, body: bytes) -> bool:
+    def _is_served(self, node: Node, body: bytes) -> bool:
         with contextlib.suppress(Unreachable):
-            return self._client._ask_node(address, ANSWER_WITHIN_S, ANSWER_WITHIN_S, "POST", EXCHANGE_PATH, body, {})[0] == 200
+            return self._client._ask_node(node, ANSWER_WITHIN_S, ANSWER_WITHIN_S, "POST", EXCHANGE_PATH, body, {})[0] == 200
         return False

@@ -95,6 +95,8 @@ class Node(http.server.ThreadingHTTPServer):
         #: It falls silent after it has done what it was asked, and before it answers.
         self.withholds_answers = False
         self.dies_of_requests = False
+        #: It closes the connection after each answer, and does not announce that.
+        self.hangs_up = False
         #: If set, it answers each request with this status, and does nothing.
         self.fails_with: int | None = None
         self.connections = 0
@@ -137,6 +139,7 @@ class Asked(http.server.BaseHTTPRequestHandler):
         self.send_header("Content-Length", str(len(answer)))
         self.end_headers()
         self.wfile.write(answer)
+        self.close_connection = node.hangs_up and self.path != "/version"
 
     do_GET = do_PUT = do_POST = do_DELETE = answer
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import io
+import os
+import pickle
 import threading
 import unittest
 from unittest import mock
@@ -39,6 +41,34 @@ class Requests(unittest.TestCase):
             self.assertEqual(client.request("POST", "/v1/keyspaces", "{}"), (200, {"is": "done"}))
         still.awake.set()
         self.assertEqual((still.asked, cluster.nodes[1].asked), ([], ["POST /v1/keyspaces"]))
+
+    def test_requests_share_a_connection_but_processes_do_not(self) -> None:
+        cluster = self.cluster(1)
+        [node], client = cluster.nodes, quorate.Client(cluster.endpoints)
+        for _ in range(3):
+            client.request("PUT", KEY, "v")
+        self.assertEqual(node.connections, 1)
+        with mock.patch("os.getpid", return_value=os.getpid() + 1):
+            client.request("PUT", KEY, "v")
+        pickle.loads(pickle.dumps(client)).request("PUT", KEY, "v")
+        self.assertEqual(node.connections, 3)
+
+    def test_a_kept_connection_that_has_ended_fails_no_request(self) -> None:
+        cluster = self.cluster(1)
+        [node], client = cluster.nodes, quorate.Client(cluster.endpoints)
+        node.hangs_up = True
+        self.assertEqual([client.request("POST", "/v1/keyspaces", "{}")[0] for _ in range(3)], [200] * 3)
+        self.assertEqual(len(node.asked), 3)
+
+    def test_a_node_that_stands_still_is_not_sent_the_request_on_a_kept_connection(self) -> None:
+        cluster = self.cluster(2)
+        still, client = cluster.nodes[0], quorate.Client(cluster.endpoints)
+        client.request("GET", KEY)
+        still.awake.clear()
+        with mock.patch("quorate.client.ALIVE_WITHIN_S", 0.5):
+            self.assertEqual(client.request("POST", "/v1/keyspaces", "{}"), (200, {"is": "done"}))
+        still.awake.set()
+        self.assertEqual((still.asked, cluster.nodes[1].asked), ([f"GET {KEY}"], ["POST /v1/keyspaces"]))
 
     def test_what_has_no_operation_id_is_not_asked_twice(self) -> None:
         cluster = self.cluster(2)
