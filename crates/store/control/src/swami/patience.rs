@@ -116,7 +116,9 @@ impl Patience {
     /// Records a report, before the renewal that it carries; see [`Reports::on_report`]. Only a silence for which a member would have to leave
     /// renews a probation. With a stricter measure, the pauses of a busy cluster would keep a healthy node out for ever.
     pub fn on_report(&mut self, chain: u32, node: NodeId, report: Report, now: Instant) -> bool {
-        let silence = now - self.silent_since(chain, node);
+        // Renewals are forgotten after the longest timeout, which may be shorter than the time between two reports.
+        let reported = self.reports.last_sync(chain, node).map_or(now, |(heard, _)| heard);
+        let silence = now - self.silent_since(chain, node).max(reported);
         let was_silent = silence > FAST_TIMEOUT_MAX && silence > self.timeout(chain);
         self.reports.on_report(chain, node, report, was_silent, now)
     }
