@@ -21,9 +21,6 @@ PREFIXES = [f"/{name}/" for name in [*KEYSPACES, "chain"]]
 ROOT, APP = ("root", "opensesame"), ("app", "swordfish")
 FAKETIME = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
 WHOLE_WITHIN_S = 180
-#: Each chain renews its leases at all nodes. With a shard for each node, that alone takes three quarters of two slow cores, and the soak
-#: would time the machine's scheduler.
-SHARD_COUNT = 2
 #: The least budget. Caches that fill a larger one grow for most of a run, and would hide a leak.
 BOUNDS = f"[bounds]\nmemory_bytes = {64 << 20}\n"
 
@@ -65,7 +62,7 @@ class Stage:
     def sections(self) -> str:
         """What each node has in its file, and `node join` does not copy."""
         strings = {name: getattr(self, name).address.replace("127.0.0.1", f"{self.network.subnet}.254") for name in ("source", "target")}
-        return f'[backup]\nto = "{self.folder / "backups"}"\ninterval_ms = "2m"\nkeep = 2\n[workflows]\nshards = {SHARD_COUNT}\n{settings(**strings)}'
+        return f'[backup]\nto = "{self.folder / "backups"}"\ninterval_ms = "2m"\nkeep = 2\n{settings(**strings)}'
 
     def place(self, node: Node) -> int:
         return self.cluster.nodes.index(node)
