@@ -50,6 +50,8 @@ static void watch(int socket, unsigned events) {
 
 static void serve(char number) {
     int listener = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK, 0);
+    // Connections of an earlier server may still have the port, such as a probe of the fleet.
+    CHECK(!setsockopt(listener, SOL_SOCKET, SO_REUSEADDR, &(int){1}, sizeof(int)));
     CHECK(!bind(listener, &service, sizeof service) && !listen(listener, 4096));
     watch(listener, EPOLLIN);
     for (struct epoll_event events[256];;) {
