@@ -295,7 +295,8 @@ impl Topology {
 
     /// Whether this node orders the log of `keyspace`. Two nodes may think so for a moment, so this is only good for sharing work.
     pub(crate) async fn orders(&self, keyspace: &Keyspace) -> bool {
-        keyspace.status().await.is_ok_and(|status| status.serving && status.head == self.cluster.member_id)
+        keyspace.was_head()
+            && keyspace.status().await.is_ok_and(|status| status.serving && status.head == self.cluster.member_id)
     }
 
     /// Whether this node was removed from the cluster. Other nodes then refuse its requests.

@@ -34,6 +34,8 @@ pub struct Signals {
     sleeps_watched: AtomicBool,
     /// See [`Keyspace::is_settled`]; updated after each batch.
     is_settled: AtomicBool,
+    /// See [`Keyspace::was_head`]; updated after each batch.
+    was_head: AtomicBool,
 }
 
 /// How clients use a keyspace on this node. Clones share the values.
@@ -128,6 +130,10 @@ impl Signals {
         self.is_settled.store(is_settled, Ordering::Relaxed);
     }
 
+    pub(super) fn set_head(&self, is_head: bool) {
+        self.was_head.store(is_head, Ordering::Relaxed);
+    }
+
     /// The node follows a configuration of this length now.
     pub(super) fn on_configuration(&self, configuration: u64) {
         self.term.fetch_max(configuration, Ordering::Relaxed);
@@ -170,6 +176,12 @@ impl Keyspace {
     /// Whether this node has applied all entries of its log.
     pub(crate) fn is_settled(&self) -> bool {
         self.signals.is_settled.load(Ordering::Relaxed)
+    }
+
+    /// Whether this node was the head after the loop's last batch. Unlike [`Keyspace::status`], this does not wake the loop.
+    #[must_use]
+    pub fn was_head(&self) -> bool {
+        self.signals.was_head.load(Ordering::Relaxed)
     }
 
     /// Another node knows this [term](Keyspace::term), and so does this node from now on.

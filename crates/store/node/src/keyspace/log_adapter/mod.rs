@@ -377,6 +377,7 @@ impl HostAdapter<Role> for LogAdapter {
         replica.signals.on_change(member.machine().view());
         let standing = replica.standing(cx);
         replica.signals.set_settled(standing.applied >= standing.last);
+        replica.signals.set_head(replica.is_head(cx));
         if let Member::Chain(node) = member {
             self.configuration.report(replica, node.configuration());
         }
