@@ -371,8 +371,11 @@ where
         self.compact_if_due(now)?;
         let took = clock::now() - now;
         if took >= SLOW_BATCH {
-            let took_ms = took.as_millis();
-            tracing::warn!("a batch of {message_count} messages and {request_count} requests took {took_ms} ms");
+            let (took_ms, keyspace_number) = (took.as_millis(), self.net.shard());
+            tracing::warn!(
+                keyspace_number,
+                "a batch of {message_count} messages and {request_count} requests took {took_ms} ms"
+            );
         }
         Ok(more)
     }
