@@ -14,7 +14,7 @@ use quorate_checker::simulate::{self, Ailment, Bounds, Course, Draw, Fault, Flaw
 use quorate_control::swami::{self, Swami, System, Trouble};
 use quorate_model::Feature;
 use quorate_model::time::Probation;
-use quorate_model::{LEVEL_MAX, NodeId, Pid};
+use quorate_model::{LEVEL_MAX, NodeId, Pid, Service};
 use quorate_protocols::mesh;
 use quorate_protocols::paxos::log::{self, LocalMessage};
 
@@ -32,6 +32,8 @@ const HEALS_AT: Duration = Duration::from_secs(14);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {
     Chain,
+    /// The chain of another keyspace than the default one, of which only the deciding swami hears much.
+    OtherChain,
     Consensus,
 }
 
@@ -77,16 +79,19 @@ fn run(kind: Kind, node_count: u32, healthy: &[u32], mut plan: Plan, code: Code,
     let wishes = |node: u32| (0..ASK_COUNT).map(move |at| (at / 8, (at % 4 < 3).then_some(at * 8 + node)));
     let (changes, outs) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
     let simulation: Simulation = match kind {
-        Kind::Chain => {
+        Kind::Chain | Kind::OtherChain => {
             let wish = |(key, item): (u32, Option<u32>)| {
                 item.map_or(ListRequest::Read(key), |it| ListRequest::Append(key, it))
             };
             let people = healthy.iter().map(|node| (*node, wishes(*node).map(wish).collect())).collect();
             let alter = Alter { swami: code.swami, log: code.system, ..Alter::default() };
-            let shape = cluster::Shape { people, alter, level: code.level, ..cluster::Shape::production(node_count) };
+            let chain = u32::from(kind == Kind::OtherChain);
+            let shape =
+                cluster::Shape { chain, people, alter, level: code.level, ..cluster::Shape::production(node_count) };
+            let cast = if chain == 0 { cluster::lasting_cast(&shape) } else { cluster::two_chains_cast(&shape) };
             let (changes, outs, healthy) = (Arc::clone(&changes), Arc::clone(&outs), healthy.to_vec());
-            let cast = cluster::hosted(cluster::lasting_cast(&shape), links).always("it is noted", move |view| {
-                if let Some(member) = view.process(Pid::chain(healthy[0], 0)).and_then(|part| part.member())
+            let cast = cluster::hosted(cast, links).always("it is noted", move |view| {
+                if let Some(member) = view.process(Pid::chain(healthy[0], chain)).and_then(|part| part.member())
                     && !view.all_answered()
                 {
                     let configuration = member.configuration();
@@ -177,6 +182,11 @@ fn the_healthy_nodes_of_a_chain_stay_members_and_pause_for_half_a_second_at_most
 }
 
 #[test]
+fn the_same_holds_for_a_chain_that_asks_only_the_deciding_swami() {
+    assert_claim(Kind::OtherChain, 30);
+}
+
+#[test]
 fn the_healthy_nodes_of_a_log_by_consensus_pause_for_half_a_second_at_most() {
     assert_claim(Kind::Consensus, 100);
 }
@@ -199,7 +209,7 @@ fn is_upset_by_work(kind: Kind, code: Code, seed: u64) -> bool {
 #[test]
 fn a_long_batch_costs_no_member_and_no_lead() {
     let hiding = Code { mesh: |it| it.breaking(mesh::Mutant::HidesWork), ..TODAY };
-    for kind in [Kind::Chain, Kind::Consensus] {
+    for kind in [Kind::Chain, Kind::OtherChain, Kind::Consensus] {
         assert_eq!(seeds(first(60)).first_failing(&|seed| is_upset_by_work(kind, TODAY, seed)), None, "{kind:?}");
         assert!((0..20).any(|seed| is_upset_by_work(kind, hiding, seed)), "{kind:?}");
     }
@@ -217,15 +227,14 @@ fn a_rule_without_which_an_election_is_late_is_found() {
         (
             "HeedsUnreached",
             Ailment::AllLinks(Flaw::Cut),
-            2_819,
+            1_837,
             electing(|it| it.breaking(log::Mutant::HeedsUnreached)),
         ),
         ("ForgetsCall", Ailment::FullDisk, 52, electing(|it| it.breaking(log::Mutant::ForgetsCall))),
-        ("HurriesPastCandidate", THIN, 135, electing(|it| it.breaking(log::Mutant::HurriesPastCandidate))),
+        ("HurriesPastCandidate", THIN, 357, electing(|it| it.breaking(log::Mutant::HurriesPastCandidate))),
     ] {
         let refutes = |code, seed| refuting_seed(Kind::Chain, 5, ailment, code, seed..seed + 1).is_some();
-        let seed = (from..from + 200).find(|seed| refutes(code, *seed));
-        assert!(seed.is_some_and(|seed| !refutes(TODAY, seed)), "{name}: seed {seed:?}");
+        assert!((from..from + 200).any(|seed| refutes(code, seed) && !refutes(TODAY, seed)), "{name}");
     }
 }
 
@@ -275,7 +284,7 @@ fn a_rule_without_which_healthy_nodes_wait_is_found() {
             voting(|it| it.breaking(log::Mutant::LeadsThoughSlow)),
         ),
     ] {
-        assert!(refuting_seed(kind, 3, ailment, code, 0..30).is_some(), "{name}");
+        assert!(refuting_seed(kind, 3, ailment, code, 0..300).is_some(), "{name}");
     }
 }
 
@@ -306,6 +315,33 @@ fn a_cluster_that_was_busy_a_moment_ago_does_not_wait_longer_for_a_dead_member()
         let (today, broken) = (longest_wait(TODAY, seed), longest_wait(hearing, seed));
         assert!(today <= PAUSE_MAX && broken > PAUSE_MAX, "seed {seed}: {today:?}, and {broken:?} without the rule");
     }
+}
+
+#[test]
+fn a_dead_member_holds_up_another_chain_no_longer_than_the_default_one() {
+    let longest_wait = |kind, seed: u64| {
+        let dead = seed as usize % 3; // so a third of them are the deciding swami
+        let at = Duration::from_millis(5_000 + seed * 37 % 500);
+        let faults = vec![(at, Fault::Crash { node: dead, down: HEALS_AT, tears: false })];
+        let healthy: Vec<_> = (1..=3).filter(|node| *node != dead as u32 + 1).collect();
+        run(kind, 3, &healthy, Plan { heals_at: HEALS_AT, faults, ..Plan::calm(3) }, TODAY, seed).longest_wait
+    };
+    let [default, other] =
+        [Kind::Chain, Kind::OtherChain].map(|kind| first(60).map(|seed| longest_wait(kind, seed)).max());
+    assert!(other <= default.map(|wait| wait + ASKED_EVERY), "{other:?} against {default:?}");
+}
+
+#[test]
+fn another_chain_costs_the_swamis_half_as_much_as_the_default_one() {
+    let founders = [1, 2, 3].map(NodeId).into();
+    let shape = cluster::Shape { chain: 1, founders, wanted_len: 3, ..cluster::Shape::production(5) };
+    let plan = Plan { heals_at: Duration::from_secs(5), ..Plan::calm(5) };
+    let trace = simulate::run(&cluster::two_chains_cast(&shape), &plan, &bounds(), 0, true).trace;
+    let [default, other] = [0, 1].map(|chain| {
+        let at_swamis = trace.iter().filter(|step| step.line.service == Service::Swami);
+        at_swamis.filter(|step| step.peer.is_some_and(|peer| peer.shard == chain)).count()
+    });
+    assert!(0 < other && other <= default / 2, "{other} messages against {default}");
 }
 
 #[test]

@@ -57,7 +57,7 @@ fn every_protocol_holds_with_its_default_settings() {
         push-pull: holds: 8582 states, 13732 transitions, depth 33
         moves: holds: 14261 states, 54677 transitions, depth 23
         swami: holds: 113879 states, 596043 transitions, depth 25
-        cluster: holds: 5211475 states, 27511948 transitions, depth 83
+        cluster: holds: 2234707 states, 9468940 transitions, depth 81
         jlb: holds: 15263 states, 31830 transitions, depth 33
     "#]]
     .assert_eq(&verdicts);

@@ -9,10 +9,11 @@
 //!
 //! This cast replaces only the store, with lists. Its properties are in `cluster_claims`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_control::cluster::{Message, Record, Role, SYSTEM_KEYSPACE};
-use quorate_control::swami::{self, Command, PATIENCE_MAX, Query, Swami, System};
+use quorate_control::swami::{self, Command, Founded, PATIENCE_MAX, Query, Swami, System};
 use quorate_model::{Feature, LEVEL_MAX, Machine, NodeId, Pid, Process as _, Service};
 use quorate_protocols::chain::{self, Client, ClientBounds, Configuration, Node, NodeOptions};
 use quorate_protocols::operation::{Local, LocalMessage};
@@ -30,7 +31,7 @@ use super::with_storage::WithStorage;
 use super::{EPOCHS_PER_DISK_MAX, Lists, VALUE_BYTES};
 use crate::cast::{Cast, Linking, News};
 
-/// The number of the chain's keyspace.
+/// The number of the default chain, which the claims about members and disks look at.
 pub(super) const CHAIN: u32 = 0;
 
 /// An instance.
@@ -40,6 +41,8 @@ pub struct Shape {
     pub node_count: u32,
     /// How many of them, from the first on, are members of the `_system` log at first.
     pub system_count: u32,
+    /// The number of the chain that the askers use. Beside any other than the default one, that runs too, without requests.
+    pub chain: u32,
     /// The first members of the chain, head first.
     pub founders: Vec<NodeId>,
     /// The wanted length of the chain.
@@ -75,6 +78,7 @@ impl Shape {
         Self {
             node_count,
             system_count: node_count,
+            chain: CHAIN,
             founders: (1..=node_count).map(NodeId).collect(),
             wanted_len: node_count,
             level: LEVEL_MAX,
@@ -105,6 +109,10 @@ impl Shape {
             _ => None,
         });
         lengths.fold(self.wanted_len.min(self.founders.len() as u32), u32::min)
+    }
+
+    fn chains(&self) -> impl Iterator<Item = u32> {
+        BTreeSet::from([CHAIN, self.chain]).into_iter()
     }
 
     /// How many nodes, from the first on, are members of the `_system` log at some time.
@@ -163,7 +171,13 @@ pub fn lasting_cast(shape: &Shape) -> Cast<Part> {
     lasting_claims(with_disks(shape, shape.length_min()), shape)
 }
 
-/// The same cast, on nodes whose hosts tell their condition as those of production do.
+/// The cast of an instance whose askers use another chain than the default one. Of that chain it claims only that the answers are right.
+#[must_use]
+pub fn two_chains_cast(shape: &Shape) -> Cast<Part> {
+    always(with_disks(shape, shape.length_min()), shape)
+}
+
+/// A cast, on nodes whose hosts tell their condition as those of production do.
 #[must_use]
 pub fn hosted(cast: Cast<Part>, links: Linking) -> Cast<Part> {
     let tells = |pid: Pid, news: News| match (pid.service, &news) {
@@ -197,11 +211,15 @@ fn with_disks(shape: &Shape, disk_count: u32) -> Cast<Part> {
 fn cast_without_claims(shape: &Shape) -> Cast<Part> {
     let mut cast = Cast::new();
     for node in (1..=shape.node_count).map(NodeId) {
-        for pid in processes(node) {
+        for pid in processes(shape, node) {
             cast = cast.process(pid, first(shape, pid));
         }
     }
-    cast = cast.people(&shape.people, |node| Pid::client(node, CHAIN), |token, wish| Message::Local(ask(token, wish)));
+    cast = cast.people(
+        &shape.people,
+        |node| Pid::client(node, shape.chain),
+        |token, wish| Message::Local(ask(token, wish)),
+    );
     let order =
         |token, request: &Request<_, _>| Message::System(LocalMessage::Ask { token, request: request.clone() }.into());
     cast = cast.people(&shape.keepers, |node| Pid::client(node, SYSTEM_KEYSPACE), order);
@@ -216,15 +234,9 @@ fn cast_without_claims(shape: &Shape) -> Cast<Part> {
     cast.answers(answers)
 }
 
-fn processes(node: NodeId) -> [Pid; 5] {
-    let node = node.0;
-    [
-        Pid::chain(node, CHAIN),
-        Pid::client(node, CHAIN),
-        Pid::consensus(node, SYSTEM_KEYSPACE),
-        Pid::client(node, SYSTEM_KEYSPACE),
-        Pid::swami(node, SYSTEM_KEYSPACE),
-    ]
+fn processes(shape: &Shape, node: NodeId) -> impl Iterator<Item = Pid> {
+    let of_chains = shape.chains().flat_map(move |chain| [Pid::chain(node.0, chain), Pid::client(node.0, chain)]);
+    of_chains.chain([Pid::consensus, Pid::client, Pid::swami].map(|pid| pid(node.0, SYSTEM_KEYSPACE)))
 }
 
 /// The state of a process when the cluster is founded.
@@ -297,14 +309,17 @@ fn client_or_swami(shape: &Shape, pid: Pid) -> Part {
             let swami = Swami::new(Pid::client(pid.node.0, SYSTEM_KEYSPACE), shape.lease);
             Role::System(swami::Role::Swami(Box::new((shape.alter.swami)(swami.patient(shape.patience_max)))))
         }
-        (_, CHAIN) => Role::Chain(chain::Role::Client(Client::new(ClientBounds::default()).measuring())),
-        _ => Role::System(swami::Role::Client(log::Client::new(log::ClientBounds::default()).measuring())),
+        (_, SYSTEM_KEYSPACE) => {
+            Role::System(swami::Role::Client(log::Client::new(log::ClientBounds::default()).measuring()))
+        }
+        _ => Role::Chain(chain::Role::Client(Client::new(ClientBounds::default()).measuring())),
     })
 }
 
 /// The initial state of the `_system` log.
 fn system(shape: &Shape) -> System {
-    let mut system = founded(System::default(), shape.node_count, shape.wanted_len, shape.founders.clone());
+    let chain = Founded { wanted_len: shape.wanted_len, members: shape.founders.clone() };
+    let mut system = founded(System::default(), shape.node_count, shape.chains(), &chain);
     system.apply(0, &Command::Level(shape.level));
     system
 }

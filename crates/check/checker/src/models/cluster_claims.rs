@@ -137,7 +137,7 @@ pub(super) fn may_lose_disk(shape: &Shape, disk_count: u32, view: &View<'_, Part
 
 /// The chain processes that are up, whether or not they are in the configuration.
 fn members<'a>(view: &View<'a, Part>) -> impl Iterator<Item = (NodeId, &'a Node<Lists>)> {
-    view.processes().filter_map(|(pid, part)| Some((pid.node, part.member()?)))
+    view.processes().filter(|(pid, _)| pid.shard == CHAIN).filter_map(|(pid, part)| Some((pid.node, part.member()?)))
 }
 
 /// The newest state that a live member of the `_system` log has.

@@ -70,6 +70,7 @@ pub fn drawn(draw: &mut Draw) -> Shape {
     Shape {
         node_count,
         system_count,
+        chain: CHAIN,
         founders,
         wanted_len,
         level: match draw.below(1_000) {

@@ -1,7 +1,6 @@
 //! Instances of the swami: members of the `_system` log with their swamis, stub nodes of one chain, and operators that drain nodes and
 //! change the chain's length.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_control::swami::{self, Addresses, Chain, Command, Founded, Query, State, Swami, System, Wanted};
@@ -247,14 +246,20 @@ fn decider(shape: &Shape, client: Pid) -> SwamiRole {
 }
 
 fn system(shape: &Shape) -> System {
-    founded((shape.alter.system)(System::default()), shape.node_count, shape.wanted_len, members(shape).collect())
+    let chain = Founded { wanted_len: shape.wanted_len, members: members(shape).collect() };
+    founded((shape.alter.system)(System::default()), shape.node_count, [CHAIN].into_iter(), &chain)
 }
 
-/// An empty `system` after it has founded a cluster with one chain.
-pub(super) fn founded(mut system: System, node_count: u32, wanted_len: u32, members: Vec<NodeId>) -> System {
+/// An empty `system` after it has founded a cluster whose chains are all like `chain`.
+pub(super) fn founded(
+    mut system: System,
+    node_count: u32,
+    numbers: impl Iterator<Item = u32>,
+    chain: &Founded,
+) -> System {
     let addresses = |node| Addresses { peer: format!("n{node}:1"), client: format!("n{node}:2") };
     let nodes = (1..=node_count).map(|node| (NodeId(node), addresses(node))).collect();
-    system.apply(0, &Command::Found { nodes, chains: BTreeMap::from([(CHAIN, Founded { wanted_len, members })]) });
+    system.apply(0, &Command::Found { nodes, chains: numbers.map(|number| (number, chain.clone())).collect() });
     system
 }
 

@@ -391,7 +391,7 @@ impl<M: Machine> Process for Node<M> {
             Event::Message { message: Message::Local(message), .. } => self.on_local_message(message, cx),
             Event::Alarm(Timer::Retry) => self.on_retry(cx),
             Event::Alarm(Timer::Order) => self.order(cx),
-            Event::Alarm(Timer::Renew) => self.renew_lease(cx),
+            Event::Alarm(Timer::Renew) => self.on_renewal_due(cx),
         }
         self.mark_if_due(cx);
         if self.watermarks().has_grown_since(before) {

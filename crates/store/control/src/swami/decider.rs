@@ -219,6 +219,9 @@ impl Swami {
 
     /// Starts to decide on the state that the takeover returned.
     fn start_deciding(&mut self, until: Instant, state: State, cx: &mut Context<'_, Self>) {
+        if let Some(patience) = &mut self.patience {
+            patience.take_over(&state.picture, cx.now);
+        }
         // All leases of earlier leads have expired.
         let patience = self.patience.as_ref();
         let mut monitors = BTreeMap::<u32, ChainMonitor>::new();
@@ -229,9 +232,6 @@ impl Swami {
             });
         }
         let asleep = asleep(&state);
-        if let Some(patience) = &mut self.patience {
-            patience.reports.take_over(&state.picture, cx.now);
-        }
         let (unfit, proposed, publishes_at) = (state.picture.unfit.clone(), None, cx.now);
         let deciding = Deciding { until, state, monitors, asleep, unfit, proposed, publishes_at, mutant: self.mutant };
         self.phase = Phase::Deciding(Box::new(deciding));

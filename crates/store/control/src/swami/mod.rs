@@ -4,12 +4,12 @@
 //! |----|-------|------|-------|
 //! | swami | Leads, from its log member | starts to take over | own log client: TakeOver |
 //! | swami | Everything, the answer | decides until its lead ends | |
-//! | node | alarm | | every swami: Renew |
+//! | node | alarm | | every swami, or only the one that answers (`chain::node::lease`): Renew |
 //! | swami | Renew, from a node that knows its position | records the time | node: Granted |
 //! | swami | Renew, from any other node | | node: Configure; the joiner: Offer |
 //! | swami | `decide` returns a change | stops granting to a node that is to leave | own log client: Change |
 //! | swami | Changed, the answer | | nodes: Configure, until they act on it |
-//! | node | Configure | acts on the configuration | every swami: ActsOn |
+//! | node | Configure | acts on the configuration | every swami, or only the sender if it is no news: ActsOn |
 //! | tail | the joiner has caught up | | every swami: ActsOn, caught up |
 //! | swami | a live member has to leave | | member: Retire |
 //! | member | Retire | gives up its lease | swami: Retired |
@@ -35,9 +35,9 @@
 //! 5. The swami repeats an unanswered change and never abandons it, so the log never applies a change that the swami does not expect.
 //!
 //! **Why the swami does not remove all members.** An expired lease permits a removal, but is no reason for one. The reason is that the
-//! member has been silent for longer than at any recent time (`patience`). All swamis receive the renewals, so a swami that starts to
-//! decide already knows which nodes are alive. A swami that was paused could not receive renewals, so it restarts all timeouts. And no
-//! member leaves unless another member is responsive (`decide`).
+//! member has been silent for longer than at any recent time (`patience`). All swamis receive the renewals of the default chain, so a
+//! swami that starts to decide already knows which nodes are alive. A swami that was paused could not receive renewals, so it restarts all
+//! timeouts. And no member leaves unless another member is responsive (`decide`).
 //!
 //! So a dead member leaves when its lease has expired. If the deciding swami died with it, the member leaves when that swami's lead has
 //! ended and another swami leads. The test `swami_failover` measures these times.

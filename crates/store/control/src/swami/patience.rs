@@ -11,7 +11,8 @@
 //! not merely busy, since the mesh allows for that, and gets no such time.
 //!
 //! The swami tracks a node separately in each chain. The node has a disk, a thread and an epoch for each, so its health in one chain says
-//! nothing about another.
+//! nothing about another. But a swami that does not decide gets only a few renewals of the chains other than the default one. So when it
+//! takes over, it starts for each of them with what the node has shown in the default chain.
 //!
 //! A swami that was paused could not receive renewals, so it counts silence from the end of its pause. It detects a pause by a gap between
 //! its own steps: at least its own node asks for leases all the time.
@@ -30,6 +31,7 @@ use quorate_model::time::Punctuality;
 use quorate_model::{Instant, NodeId};
 use quorate_protocols::chain::membership::{Asked, Report};
 
+use super::picture::Picture;
 use super::reports::Reports;
 use super::system::{CHAIN_COUNT_MAX, CHAIN_LENGTH_MAX, State};
 
@@ -152,6 +154,18 @@ impl Patience {
                 }
             }
         }
+    }
+
+    /// The swami begins to decide. A node that it has lately heard in a chain counts as punctual there, or as silent, as in the default chain.
+    pub fn take_over(&mut self, picture: &Picture, now: Instant) {
+        self.reports.take_over(picture, now);
+        let mut others = self.renewals.split_off(&(1, NodeId(0)));
+        for ((_, node), known) in others.iter_mut().filter(|(_, known)| now - known.punctuality.heard() < self.max) {
+            if let Some(default) = self.renewals.get(&(0, *node)) {
+                (known.punctuality, known.own_punctuality) = (default.punctuality, default.own_punctuality);
+            }
+        }
+        self.renewals.append(&mut others);
     }
 
     /// Records that a node is at work.
@@ -307,6 +321,25 @@ mod tests {
             }
             assert_eq!(timeout(&patience, 1), millis(timeout_ms), "placed before the pause: {is_placed}");
         }
+    }
+
+    #[test]
+    fn a_swami_that_takes_over_judges_the_nodes_of_other_chains_by_the_default_one() {
+        let mut patience = Patience::new(millis(2_000), millis(100));
+        for at in (0..=10_400).step_by(50) {
+            for node in (1..=3).filter(|node| *node < 3 || at <= 10_200) {
+                renew(&mut patience, 0, node, true, at);
+                if at % 500 == 0 {
+                    renew(&mut patience, 7, node, true, at);
+                }
+            }
+        }
+        renew(&mut patience, 0, 4, true, 10_400);
+        patience.take_over(&Picture::default(), Instant(0) + millis(10_400));
+        let since = [1, 3].map(|node| patience.silent_since(7, NodeId(node)) - Instant(0));
+        assert_eq!((since, timeout(&patience, 7)), ([millis(10_400), millis(10_200)], millis(150)));
+        let starting = removal_timeout(millis(150), Some(&patience), 7, None)(NodeId(4));
+        assert_eq!(starting, millis(2_000), "it has not been heard in this chain");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_model::{NodeId, Pid, Wire as _};
+use quorate_model::{NodeId, Pid, Service, Wire as _};
 use quorate_protocols::mesh::{Greeting, Mesh, Route};
 use quorate_protocols::operation::Condition;
 
@@ -129,7 +129,9 @@ impl World<'_> {
         let (setting, host) = (self.setting_count, &mut self.nodes[node].host);
         let Some(mesh) = &mut host.mesh else { return };
         let is_working = host.works_for.is_some();
-        mesh.note_work(Vec::from_iter(is_working.then_some(0)));
+        let working = self.seats.iter().filter(|it| is_working && it.node == node);
+        let keyspaces = working.filter(|it| matches!(it.pid.service, Service::Chain | Service::Consensus));
+        mesh.note_work(keyspaces.map(|it| it.pid.shard).collect());
         let (greetings, outlook, due) = (mesh.poll(now), mesh.outlook(now), mesh.due());
         host.setting = setting;
         let is_rerouted = !is_working && std::mem::replace(&mut host.relays, outlook.relays) != host.relays;

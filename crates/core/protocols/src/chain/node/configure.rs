@@ -2,7 +2,7 @@
 //!
 //! | at | event | does | sends |
 //! |----|-------|------|-------|
-//! | node | Configure | if it is longer: appends it, resets its links, sends `Hello` again | swamis: ActsOn |
+//! | node | Configure | if it is longer: appends it, resets its links, sends `Hello` again | swamis, or only the sender if it is not longer: ActsOn |
 //! | node outside the chain | Configure, by which it is a member | nothing: its disk was lost | swamis: Empty |
 //! | node | Offer of a new join, to another epoch | nothing: a lost disk may have begun the join | |
 //! | node | a message with a longer prefix | nothing | swamis, once: ActsOn, with that prefix |
@@ -56,12 +56,18 @@ impl<M: Machine> Node<M> {
         self.renew_lease(cx);
     }
 
+    /// All swamis, or `only` this one if it is among them.
+    pub(super) fn swamis_or_only(&self, only: Option<Pid>) -> &[Pid] {
+        self.swamis.iter().find(|swami| Some(**swami) == only).map_or(&self.swamis[..], core::slice::from_ref)
+    }
+
     /// Handles a message from a swami.
     pub(super) fn on_membership(&mut self, from: Pid, message: membership::Message, cx: &mut Context<'_, Self>) {
+        self.note_answerer(from, cx);
         match message {
             membership::Message::Configure(configuration) if self.may_be_for_lost_disk(&configuration) => {}
-            membership::Message::Configure(configuration) => self.on_configure(configuration, cx),
-            membership::Message::Offer { configuration, epoch } => self.on_offer(configuration, epoch, cx),
+            membership::Message::Configure(configuration) => self.on_configure(from, configuration, cx),
+            membership::Message::Offer { configuration, epoch } => self.on_offer(from, configuration, epoch, cx),
             membership::Message::Granted { asked, term } => self.on_granted(asked, term, cx),
             membership::Message::Retire { revision } => self.on_retire(from, revision, cx),
             membership::Message::Invite { prefix_len } => {
@@ -73,7 +79,7 @@ impl<M: Machine> Node<M> {
     }
 
     /// Adopts a configuration, if its prefix is longer than ours.
-    fn on_configure(&mut self, next: Configuration, cx: &mut Context<'_, Self>) {
+    fn on_configure(&mut self, from: Pid, next: Configuration, cx: &mut Context<'_, Self>) {
         let is_outside = matches!(self.position, Position::Outside);
         if next.is_member(self.me) && is_outside && !self.breaks(Mutant::TakesLostPlace) {
             // We are listed as a member but have no record of joining, so our disk was lost. We get no lease, so the swami removes us, and
@@ -86,7 +92,8 @@ impl<M: Machine> Node<M> {
             }
             return;
         }
-        if next.prefix_len() > self.configuration.prefix_len() {
+        let is_news = next.prefix_len() > self.configuration.prefix_len();
+        if is_news {
             let keeps_place = self.configuration.keeps_before(self.me, &next) || self.breaks(Mutant::KeepsAnyPlace);
             self.joined = self.joined && keeps_place && self.fault.is_none();
             self.mark(cx);
@@ -98,14 +105,14 @@ impl<M: Machine> Node<M> {
             self.replaced_machine = None; // only a replay needs it
             self.move_to_configuration(cx);
         }
-        self.tell_swamis(cx);
+        self.tell_configuration((!is_news).then_some(from), cx);
     }
 
     /// Adopts a configuration in which we are the joiner, if this disk has begun that join or may begin it. Otherwise we get no lease, so
     /// the swami removes us as the joiner, and lets us join anew.
-    fn on_offer(&mut self, next: Configuration, epoch: Option<u64>, cx: &mut Context<'_, Self>) {
+    fn on_offer(&mut self, from: Pid, next: Configuration, epoch: Option<u64>, cx: &mut Context<'_, Self>) {
         if next.has_same_joiner(&self.configuration) || epoch == Some(self.epoch) || self.breaks(Mutant::TakesAnyJoin) {
-            self.on_configure(next, cx);
+            self.on_configure(from, next, cx);
         }
     }
 
@@ -179,9 +186,13 @@ impl<M: Machine> Node<M> {
 
     /// Reports our configuration to all swamis.
     pub(super) fn tell_swamis(&self, cx: &mut Context<'_, Self>) {
+        self.tell_configuration(None, cx);
+    }
+
+    fn tell_configuration(&self, only: Option<Pid>, cx: &mut Context<'_, Self>) {
         let prefix_len = self.configuration.prefix_len();
         let heard_len = self.heard_len.max(prefix_len);
-        for swami in &self.swamis {
+        for swami in self.swamis_or_only(only) {
             let message = membership::Message::ActsOn { prefix_len, heard_len, caught_up: self.has_joiner_caught_up() };
             cx.send(*swami, PeerMessage::Membership(message).into());
         }

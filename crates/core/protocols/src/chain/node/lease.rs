@@ -2,7 +2,8 @@
 //!
 //! | at | event | does | sends |
 //! |----|-------|------|-------|
-//! | node | start, alarm, a new configuration, condition or route | nothing | each swami: Renew, with a reading of its own clock |
+//! | node | start, a new configuration, condition or route | nothing | each swami: Renew, with a reading of its own clock |
+//! | node | alarm | nothing | the swami that has answered since the last alarm, or else each swami: Renew |
 //! | node | Granted | may read for the term, counted from when it asked | |
 //! | node | a read, and has no lease | asks the other nodes (`confirm`); below feature level 5 it drops the read, and its client asks again | |
 //! | node | Retire | gives up its lease, and all grants that may still be in flight | that swami: Retired |
@@ -11,6 +12,9 @@
 //! term of the last one plus the possible clock drift has passed on the swami's clock. The node counts a lease from its request, so the
 //! lease ends at the node before it ends at the swami. Writes need no lease: they are safe because every member acknowledges them from its
 //! disk.
+//!
+//! The swamis that do not decide listen only to be ready for a takeover. For that they need every request of the default chain, and only
+//! a few of the others, so an awake keyspace costs about the same however many swamis there are.
 //!
 //! Rejected: stopping at half the term, as lock holders do to finish their work. A read is over at once, and the term is only a few
 //! renewals long.
@@ -36,6 +40,9 @@ const RENEWALS_PER_TERM: u32 = 3;
 /// For this long after its arrival, a grant proves that we receive messages.
 const ANSWERED_FOR: Duration = Duration::from_secs(1);
 
+/// The most requests in a row that only one swami gets. The others need a report that is less than a second old.
+const UNSHARED_COUNT_MAX: u32 = 9;
+
 /// The leases that the node asked for in this epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct ReadLease {
@@ -45,6 +52,10 @@ pub(super) struct ReadLease {
     given_up: Option<Instant>,
     /// When the newest grant arrived.
     answered: Option<Instant>,
+    /// The swami that has spoken since the last request, if the next one may go to it alone.
+    answerer: Option<Pid>,
+    /// How many requests in a row have gone to one swami.
+    unshared_count: u32,
 }
 
 impl ReadLease {
@@ -64,13 +75,32 @@ impl<M: Machine> Node<M> {
         self.options.lease_term.filter(|term| !term.is_zero())
     }
 
-    /// Requests a lease, and sets the alarm for the next request.
+    /// Requests a lease from all swamis.
     pub(super) fn renew_lease(&mut self, cx: &mut Context<'_, Self>) {
+        self.renew_lease_at(None, cx);
+    }
+
+    /// Notes that `swami` decides, as far as we know.
+    pub(super) fn note_answerer(&mut self, swami: Pid, cx: &Context<'_, Self>) {
+        let may_ask_one = cx.me.shard != 0 && Feature::Mesh.is_on(self.level);
+        self.read_lease.answerer = may_ask_one.then_some(swami);
+    }
+
+    /// The next request is due.
+    pub(super) fn on_renewal_due(&mut self, cx: &mut Context<'_, Self>) {
+        let ReadLease { answerer, unshared_count, .. } = self.read_lease;
+        self.renew_lease_at(answerer.filter(|_| unshared_count < UNSHARED_COUNT_MAX), cx);
+    }
+
+    /// Requests a lease from `only` this swami or from all, and sets the alarm for the next request.
+    fn renew_lease_at(&mut self, only: Option<Pid>, cx: &mut Context<'_, Self>) {
         let Some(term) = self.wanted_term() else { return };
+        self.read_lease.answerer = None;
+        self.read_lease.unshared_count = only.map_or(0, |_| self.read_lease.unshared_count + 1);
         self.keep_timing(cx);
         let Some(request) = self.lease_request(cx.me.shard, cx.now) else { return cx.set(Timer::Renew, term..term) };
         // A lease depends on no entry, so a slow disk does not delay the request.
-        for swami in &self.swamis {
+        for swami in self.swamis_or_only(only) {
             cx.send_without(self.syncs.records_after_epoch(), *swami, PeerMessage::Membership(request.clone()).into());
         }
         cx.set(Timer::Renew, term / RENEWALS_PER_TERM..term / RENEWALS_PER_TERM);
