@@ -38,6 +38,12 @@ impl Punctuality {
         self.heard = now;
     }
 
+    /// The same pauses, for a node that was heard last at `heard`.
+    #[must_use]
+    pub fn heard_at(self, heard: Instant) -> Self {
+        Self { heard, ..self }
+    }
+
     /// When the node was heard last.
     #[must_use]
     pub fn heard(&self) -> Instant {

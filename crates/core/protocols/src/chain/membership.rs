@@ -39,7 +39,8 @@
 //! 5. A join is offered to one epoch of its node at most, so only one disk takes part in it. The tail's report in rule 2 is about that disk.
 //!    If the node loses it, the new disk stays outside the chain, and takes neither the joiner's place nor the member's.
 //!
-//! Several nodes may run a swami, but only one swami decides at a time. A node accepts messages from any, and sends to all unless one answers.
+//! Several nodes may run a swami, but only one swami decides at a time. A node accepts messages from any. It sends to all, except that most renewals of
+//! the chains other than the default one go only to the swami that has answered.
 
 use alloc::boxed::Box;
 use core::time::Duration;

@@ -156,13 +156,17 @@ impl Patience {
         }
     }
 
-    /// The swami begins to decide. A node that it has lately heard in a chain counts as punctual there, or as silent, as in the default chain.
+    /// The swami begins to decide. A node that it has lately heard in a chain counts as punctual there as in the default chain,
+    /// and as silent only since its last sign of life in either.
     pub fn take_over(&mut self, picture: &Picture, now: Instant) {
         self.reports.take_over(picture, now);
         let mut others = self.renewals.split_off(&(1, NodeId(0)));
         for ((_, node), known) in others.iter_mut().filter(|(_, known)| now - known.punctuality.heard() < self.max) {
             if let Some(default) = self.renewals.get(&(0, *node)) {
-                (known.punctuality, known.own_punctuality) = (default.punctuality, default.own_punctuality);
+                let heard = known.punctuality.heard().max(self.silent_since(0, *node));
+                let sent = known.own_punctuality.heard().max(default.own_punctuality.heard());
+                known.punctuality = default.punctuality.heard_at(heard);
+                known.own_punctuality = default.own_punctuality.heard_at(sent);
             }
         }
         self.renewals.append(&mut others);
@@ -340,6 +344,21 @@ mod tests {
         assert_eq!((since, timeout(&patience, 7)), ([millis(10_400), millis(10_200)], millis(150)));
         let starting = removal_timeout(millis(150), Some(&patience), 7, None)(NodeId(4));
         assert_eq!(starting, millis(2_000), "it has not been heard in this chain");
+    }
+
+    #[test]
+    fn a_node_that_pauses_only_in_the_default_chain_is_not_silent_in_others_after_a_takeover() {
+        let mut patience = Patience::new(millis(2_000), millis(100));
+        for at in (0..=9_500).step_by(50) {
+            for (chain, node) in [(0, 1), (0, 2), (7, 1), (7, 2)] {
+                renew(&mut patience, chain, node, true, at);
+            }
+        }
+        renew(&mut patience, 7, 1, true, 10_000);
+        patience.on_work(0, NodeId(2), Instant(0) + millis(9_990));
+        patience.take_over(&Picture::default(), Instant(0) + millis(10_010));
+        let since = [1, 2].map(|node| patience.silent_since(7, NodeId(node)) - Instant(0));
+        assert_eq!(since, [millis(10_000), millis(9_990)]);
     }
 
     #[test]

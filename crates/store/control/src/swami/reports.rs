@@ -1,6 +1,6 @@
 //! Reports: what the nodes of each chain have last said about themselves, and which of them are on probation.
 //!
-//! Every swami, deciding or not, receives the reports with the nodes' requests for leases. The deciding one lets `judge` find the troubles.
+//! The reports come with the nodes' requests for leases. The deciding swami gets all of them, and lets `judge` find the troubles.
 //! A node whose trouble is over stays unfit for a [`Probation`], whatever the trouble was. A process that has just started has none.
 
 use alloc::collections::BTreeMap;

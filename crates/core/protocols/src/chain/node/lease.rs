@@ -3,7 +3,7 @@
 //! | at | event | does | sends |
 //! |----|-------|------|-------|
 //! | node | start, a new configuration, condition or route | nothing | each swami: Renew, with a reading of its own clock |
-//! | node | alarm | nothing | the swami that has answered since the last alarm, or else each swami: Renew |
+//! | node | alarm | nothing | each swami, or outside the default chain mostly just the one that has answered: Renew |
 //! | node | Granted | may read for the term, counted from when it asked | |
 //! | node | a read, and has no lease | asks the other nodes (`confirm`); below feature level 5 it drops the read, and its client asks again | |
 //! | node | Retire | gives up its lease, and all grants that may still be in flight | that swami: Retired |

@@ -61,7 +61,7 @@ impl Swami {
         let is_patient = self.patience.is_some();
         let term = self.term(number, node, cx.now);
         let lease_ends = cx.now + Lease { term, ..self.lease }.bound();
-        let Phase::Deciding(deciding) = &mut self.phase else { return }; // the deciding swami gets it too
+        let Phase::Deciding(deciding) = &mut self.phase else { return }; // the node asks all swamis if none answers
         let (Some(chain), Some(monitor)) = (deciding.state.chains.get(&number), deciding.monitors.get_mut(&number))
         else {
             return; // a chain that we do not know yet
@@ -99,7 +99,7 @@ impl Swami {
     }
 
     fn on_news(&mut self, number: u32, node: NodeId, report: &membership::Message, cx: &mut Context<'_, Self>) {
-        let Phase::Deciding(deciding) = &mut self.phase else { return }; // the deciding swami gets it too
+        let Phase::Deciding(deciding) = &mut self.phase else { return }; // the deciding swami gets it too, or asks
         let (Some(chain), Some(monitor)) = (deciding.state.chains.get(&number), deciding.monitors.get_mut(&number))
         else {
             return; // a chain that we do not know yet
