@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The console's style and types, and that the checked-in files are what its source builds. It needs Node 20 and npm.
+# The console's style and types, and that the checked-in files are what its source builds. It needs Node 26 and npm.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 

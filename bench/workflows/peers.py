@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Completed workflows a second on one Quorate node, Restate, Temporal, DBOS and moto, by turns, each time on fresh data.
 
-Needs wrk, cargo, Node.js 20 or later with npm, PostgreSQL, micromamba, and a Python with boto3 and psycopg2. Installs the peers
+Needs wrk, cargo, Node.js 26 or later with npm, PostgreSQL, micromamba, and a Python with boto3 and psycopg2. Installs the peers
 below target/. Everything listens on loopback, with telemetry and update checks off: on ports 2760 to 2769, and Temporal also on free ones.
 
 There are two loads: ten Pass states, and ten steps that each run user code (add one) and are made durable

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The TypeScript client's style and types, and its tests with simulated nodes on free ports of loopback. It needs Node 20 and npm.
+# The TypeScript client's style and types, and its tests with simulated nodes on free ports of loopback. It needs Node 26 and npm.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 

@@ -37,7 +37,7 @@ def in_python(home, files):
 
 def in_typescript(home, files):
     typescript_project(home, {name: files[name] for name in ("shop.ts", "order.ts")})
-    return ["node", home / "shop.js"], ["node", home / "order.js"]
+    return ["node", home / "shop.ts"], ["node", home / "order.ts"]
 
 
 class Shop:

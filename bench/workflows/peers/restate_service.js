@@ -1,13 +1,6 @@
 // A Restate service of ten journaled steps that each add one: node restate_service.js PORT
 process.env.RESTATE_LOGGING = "WARN"; // or it prints two lines for each invocation
 
-// The SDK expects Node.js 22, which has this.
-Promise.withResolvers ??= () => {
-  const parts = {};
-  parts.promise = new Promise((resolve, reject) => Object.assign(parts, { resolve, reject }));
-  return parts;
-};
-
 const http2 = require("node:http2");
 const restate = require("@restatedev/restate-sdk");
 

@@ -5,18 +5,12 @@
 // | a whole number beyond ±(2^53 − 1), in digits   | `bigint`     |
 // | another number that a `number` would change    | `LongNumber` |
 //
-// Node 20 neither shows a reviver the digits of a number nor lets a replacer write them. So such a number passes
-// through the built-in functions as a string with a random mark. Text without long numbers is parsed as it is.
-// Rejected: a parser written in JavaScript, which every payload would pay for.
+// A reviver slows the parser down, so text without long numbers is parsed without one.
 
-import { randomUUID } from "node:crypto";
 import { isObject } from "./errors.js";
 
-const MARK = randomUUID();
-const MARKED = new RegExp(`"${MARK}([^"]*)"`, "g");
 /** A `number` keeps 15 digits, if the exponent has two digits at most. */
 const MAY_BE_LONG = /\d[\d.]{15}|\d[eE][+-]?\d{3}/;
-const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 const NUMBER = /^-?(0|[1-9]\d*)(?:\.(\d+))?(?:[eE]([+-]?\d+))?$/;
 const WHOLE = /^-?\d+$/;
 
@@ -41,10 +35,7 @@ export class LongNumber {
 
 /** Like `JSON.parse`, with the types of the table. */
 export function parsePayload(text: string): unknown {
-  const plain = JSON.parse(text);
-  if (!MAY_BE_LONG.test(text)) return plain;
-  const marked = text.replace(STRING_OR_NUMBER, (token) => (isLong(token) ? `"${MARK}${token}"` : token));
-  return marked.length === text.length ? plain : JSON.parse(marked, revive);
+  return JSON.parse(text, MAY_BE_LONG.test(text) ? revive : undefined);
 }
 
 /**
@@ -53,15 +44,7 @@ export function parsePayload(text: string): unknown {
  * and an instance of a class without `toJSON`, such as a `Map`, an `Error` or a promise.
  */
 export function stringifyPayload(value: unknown): string {
-  const text = JSON.stringify(value, replace) ?? "null";
-  return text.includes(MARK) ? text.replace(MARKED, "$1") : text;
-}
-
-function isLong(token: string): boolean {
-  if (token.startsWith('"')) return false;
-  const number = Number(token);
-  if (WHOLE.test(token)) return !Number.isSafeInteger(number);
-  return !Number.isFinite(number) || magnitudeOf(token) !== magnitudeOf(String(number));
+  return JSON.stringify(value, replace) ?? "null";
 }
 
 /** The same text for all ways to write a number, apart from its sign. */
@@ -73,14 +56,15 @@ function magnitudeOf(token: string): string {
   return length ? `${digits.slice(0, length)}e${Number(exponent) - fraction.length + digits.length}` : "0";
 }
 
-function revive(_name: string, value: unknown): unknown {
-  if (typeof value !== "string" || !value.startsWith(MARK)) return value;
-  const digits = value.slice(MARK.length);
-  return WHOLE.test(digits) ? BigInt(digits) : new LongNumber(digits);
+function revive(_name: string, value: unknown, context?: { source?: string }): unknown {
+  const digits = context?.source;
+  if (typeof value !== "number" || digits === undefined) return value;
+  if (WHOLE.test(digits)) return Number.isSafeInteger(value) ? value : BigInt(digits);
+  return Number.isFinite(value) && magnitudeOf(digits) === magnitudeOf(String(value)) ? value : new LongNumber(digits);
 }
 
 function replace(this: Record<string, unknown>, name: string, value: unknown): unknown {
-  if (typeof value === "bigint" || value instanceof LongNumber) return MARK + value.toString();
+  if (typeof value === "bigint" || value instanceof LongNumber) return JSON.rawJSON(value.toString());
   if (typeof value === "number" && !Number.isFinite(value)) throw new TypeError(`${value} is no number in JSON`);
   if (typeof value === "function" || typeof value === "symbol") throw new TypeError(`a ${typeof value} has no JSON`);
   if (value === null && this[name] instanceof Date) throw new TypeError("an invalid date has no JSON");
