@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-PACKAGES=(ruff==0.17.8 mypy==2.5.0)
+PACKAGES=(ruff==0.17.9 mypy==2.5.0)
 VENV=${CARGO_TARGET_DIR:-target}/python/$(cksum <<<"${PACKAGES[*]}" | cut -d' ' -f1)
 if [[ ! -e $VENV/ready ]]; then
     python3 -m venv --clear "$VENV"
