@@ -1,7 +1,7 @@
 """Type-checks quorate-client and all that it depends on for Windows and macOS.
 
 Nothing is linked or run, and ring's C code is not compiled, since that takes the SDKs of these systems. The compiler and its standard
-libraries come from conda-forge.
+libraries come from conda-forge, whose newest release is older than the one that we require.
 """
 
 import pytest
@@ -30,5 +30,6 @@ def rustc():
 def test_the_client_compiles(rustc, system):
     # Cargo skips a build script if the configuration has its output, under the name of the library that it links.
     ring = run("cargo", "pkgid", "ring", cwd=ROOT).rpartition("@")[2].replace(".", "_")
-    check = ["cargo", "check", "-q", "--locked", "-p", "quorate-client", "--lib", "--examples", "--target", system, "--target-dir", FOLDER]
+    check = ["cargo", "check", "-q", "--locked", "--ignore-rust-version", "-p", "quorate-client", "--lib", "--examples"]
+    check += ["--target", system, "--target-dir", FOLDER]
     run(*check, "--config", f"target.{system}.ring_core_{ring}_.rustc-link-lib=[]", environment={"RUSTC": rustc}, cwd=ROOT, timeout=BUILD_WITHIN_S)

@@ -163,12 +163,12 @@ async fn outlives_its_nodes(kind: &str, bounds: &str) {
     quorate(&cluster.nodes[0], &["keyspace", "create", "k", "--prefix", "/k/", "--replication", kind, "--on", "1,2,3"]);
     until("it can be written to", || run(&cluster.nodes[3], &["put", "/k/first", "v"]).0.then_some(()));
     let writers: [_; 4] = std::array::from_fn(|lane| Writer::at(&cluster.nodes[3], lane));
-    for killed in 0..3 {
+    for killed in &mut cluster.nodes[..3] {
         writers.iter().for_each(Writer::writes_on);
-        cluster.nodes[killed].kill();
+        killed.kill();
         writers.iter().for_each(Writer::writes_on);
-        cluster.nodes[killed].start();
-        cluster.nodes[killed].serves().await;
+        killed.start();
+        killed.serves().await;
     }
     for writer in writers {
         assert_eq!(writer.stop().1, [""; 0], "a write is late at most");

@@ -20,20 +20,15 @@ pub(crate) async fn report(keyspace: Keyspace) {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return;
     }
-    let mut timeout_us = 0;
-    let interval = if sd_notify::watchdog_enabled(false, &mut timeout_us) {
-        (Duration::from_micros(timeout_us) / REPORTS_PER_TIMEOUT).min(INTERVAL_MAX)
-    } else {
-        INTERVAL_MAX
-    };
+    let interval =
+        sd_notify::watchdog_enabled().map_or(INTERVAL_MAX, |timeout| (timeout / REPORTS_PER_TIMEOUT).min(INTERVAL_MAX));
     let mut has_warned = false;
     loop {
         if let Ok(status) = keyspace.status().await {
             let text = describe(&status);
             // The socket blocks while systemd is busy, and this thread has leases to renew.
-            let send = move || {
-                sd_notify::notify(false, &[NotifyState::Ready, NotifyState::Watchdog, NotifyState::Status(text)])
-            };
+            let send =
+                move || sd_notify::notify(&[NotifyState::Ready, NotifyState::Watchdog, NotifyState::Status(text)]);
             if let Ok(Err(error)) = tokio::task::spawn_blocking(send).await
                 && !std::mem::replace(&mut has_warned, true)
             {

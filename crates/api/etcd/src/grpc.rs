@@ -88,7 +88,6 @@ pub fn serve(frontend: Frontend, rpc: Rpc, request: http::Request<Body>) -> BoxF
 }
 
 /// The answers of a stream. An endless one ends when the node is told to stop, with a status on which clients open it at another node.
-#[must_use]
 pub fn until_stop<T: 'static>(frontend: &Frontend, rpc: Rpc, answers: BoxStream<T>) -> BoxStream<T> {
     if !rpc.is_endless() {
         return answers;

@@ -30,7 +30,6 @@ const STREAMS_MAX: u32 = 8;
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Serves the pages on `listener` until the future is dropped.
-#[must_use]
 pub fn serve_metrics(listener: TcpListener, frontend: Frontend, tls: Option<ClientTls>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut connections = VecDeque::<AbortHandle>::new();

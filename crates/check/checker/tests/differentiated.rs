@@ -152,7 +152,7 @@ fn ten_minutes(lie: Lie, seed: u64) -> Vec<Vec<Deed<u64, u64>>> {
         let lies = now > 540 * S && returned != UNTOLD && draw.below(100) == 0;
         let is_answered = returned - invoked < PATIENCE;
         let held = store[group];
-        let (mut seen, mut wrote) = (Some(held).filter(|_| is_answered), Vec::new());
+        let (mut seen, mut wrote) = (is_answered.then_some(held), Vec::new());
         match ask {
             Ask::Put(slot) => (seen, wrote) = (None, vec![slot]),
             Ask::Get if lies && lie == Lie::Stale => seen = seen.map(|_| earlier[group]),

@@ -100,7 +100,7 @@ impl Nodes {
     /// Prefers the next node if `endpoint` is the preferred one. So many requests that find the same node dead move the preference once.
     pub fn pass_over(&self, endpoint: &str) {
         let next = |at: usize| (self.endpoints.get(at)? == endpoint).then(|| (at + 1) % self.endpoints.len());
-        let _ = self.preferred.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next); // fails if another node is preferred
+        let _ = self.preferred.try_update(Ordering::Relaxed, Ordering::Relaxed, next); // fails if another node is preferred
     }
 
     /// Begins the search for a node that serves one request.

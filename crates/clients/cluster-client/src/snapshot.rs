@@ -22,7 +22,6 @@ impl SnapshotStream {
     ///
     /// # Errors
     /// When the node refuses or stalls.
-    #[must_use]
     pub fn open(
         channel: Channel,
         request: tonic::Request<SnapshotRequest>,

@@ -387,7 +387,7 @@ fn member(args: &DevArgs, at: u16) -> MemberConfig {
 /// Where a node listens with `--listen`. `dev` itself reaches it on loopback.
 fn client_urls(args: &DevArgs, me: &MemberConfig, ip: IpAddr) -> Vec<String> {
     let loopback: SocketAddr = me.client.parse().expect("we wrote the address ourselves");
-    let addresses = [Some(SocketAddr::new(ip, loopback.port())), Some(loopback).filter(|_| !ip.is_unspecified())];
+    let addresses = [Some(SocketAddr::new(ip, loopback.port())), (!ip.is_unspecified()).then_some(loopback)];
     let scheme = if args.tls { "https" } else { "http" };
     addresses.into_iter().flatten().map(|address| format!("{scheme}://{address}")).collect()
 }

@@ -116,10 +116,10 @@ pub fn recovery(bytes: &[u8]) {
 
 /// Changes bytes of `content`. Three bytes of `edits` each are an offset and a mask that is xored there.
 fn change(content: &mut [u8], edits: &[u8]) {
-    for edit in edits.chunks_exact(3) {
-        let place = usize::from(u16::from_le_bytes([edit[0], edit[1]]));
+    for &[low, high, mask] in edits.as_chunks().0 {
+        let place = usize::from(u16::from_le_bytes([low, high]));
         if let Some(byte) = content.get_mut(place) {
-            *byte ^= edit[2];
+            *byte ^= mask;
         }
     }
 }

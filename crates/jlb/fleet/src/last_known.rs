@@ -96,7 +96,7 @@ impl LastKnown {
                 remembered.send_replace(revision);
             }
             if wanted.changed().await.is_err() {
-                return std::future::pending().await; // the daemon hears of that by itself
+                std::future::pending::<!>().await; // the daemon hears of that by itself
             }
         }
     }

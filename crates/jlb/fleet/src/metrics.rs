@@ -31,7 +31,7 @@ pub(crate) async fn bind(address: Option<SocketAddr>) -> anyhow::Result<Option<T
 }
 
 pub(crate) async fn serve(listener: Option<TcpListener>, datapath: &Handle) -> Infallible {
-    let Some(listener) = listener else { return std::future::pending().await };
+    let Some(listener) = listener else { std::future::pending().await };
     let mut connections = JoinSet::new();
     loop {
         let accepted = listener.accept().await;

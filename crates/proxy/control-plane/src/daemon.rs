@@ -51,7 +51,6 @@ impl Daemon {
     ///
     /// # Errors
     /// When it cannot start, or cannot take over from a running proxy.
-    #[must_use]
     pub fn run(mut self) -> LocalBoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
             self.settings.admin.get_or_insert(ListenAddress { ip: Some(Ipv4Addr::LOCALHOST.into()), port: 0 });

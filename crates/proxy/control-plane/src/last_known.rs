@@ -87,7 +87,7 @@ impl LastKnown {
                 changed = fallbacks.changed() => changed.is_ok(),
             };
             if !is_running {
-                return std::future::pending().await;
+                std::future::pending::<!>().await;
             }
             let (mirror, updates) = {
                 let view = views.borrow();

@@ -58,7 +58,6 @@ impl<'a> Registration<'a> {
     ///
     /// # Errors
     /// When the cluster refuses the target, the command cannot start, or a second signal has killed the command.
-    #[must_use]
     pub fn run(mut self, command: Option<Command>) -> LocalBoxFuture<'a, anyhow::Result<Option<ExitStatus>>> {
         Box::pin(async move {
             let mut signals = StopSignals::new()?;

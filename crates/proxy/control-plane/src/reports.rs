@@ -35,7 +35,6 @@ pub async fn registered(cluster: &Cluster) -> anyhow::Result<Proxies> {
 }
 
 /// What each proxy reports about a service. Without `cluster`, no node is asked.
-#[must_use]
 pub fn sample<'a>(cluster: Option<&'a Cluster>, proxies: &'a Proxies, service: &'a str) -> LocalBoxFuture<'a, Sample> {
     Box::pin(async move {
         let mut relayed = ReportList::default();

@@ -87,7 +87,6 @@ pub struct ReportList {
 
 impl Sample {
     /// Asks each proxy.
-    #[must_use]
     pub fn take(proxies: Proxies, subject: Subject, limits: Limits) -> BoxFuture<'static, Self> {
         Box::pin(async move {
             let round = Round { subject, limits, at: Instant::now(), memory: Semaphore::new(limits.all_bytes_max) };

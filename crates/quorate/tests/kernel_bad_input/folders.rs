@@ -166,10 +166,10 @@ async fn a_store_that_is_older_than_its_log_is_refused() {
 async fn a_node_whose_folder_is_gone_gives_no_wrong_answer_and_loses_no_write() {
     let mut cluster = Cluster::started("lost", 3, "").await;
     let mut wanted = Vec::new();
-    for at in 0..3 {
+    for (at, node) in cluster.nodes.iter().enumerate() {
         for number in 0..5 {
             let key = format!("node{at}-{number}");
-            cluster.nodes[at].put(&key, "1").await.expect("a put");
+            node.put(&key, "1").await.expect("a put");
             wanted.push(key);
         }
     }

@@ -28,9 +28,9 @@ async fn a_second_node_with_the_same_identity_is_refused_and_the_cluster_goes_on
         assert!(cluster.nodes[at].counter("quorate_net_refused_total") > 0);
     }
     assert!(twin.everything(0, true).await.is_err(), "it has nothing and nobody told it that this is right");
-    for at in 0..3 {
-        cluster.nodes[at].put("after", "2").await.expect("a put");
-        assert_eq!(cluster.nodes[at].keys().await, ["after", "before"]);
+    for node in &cluster.nodes[..3] {
+        node.put("after", "2").await.expect("a put");
+        assert_eq!(node.keys().await, ["after", "before"]);
     }
     twin.stop();
     // The real node 2 can restart at any time.

@@ -86,7 +86,6 @@ impl<'a> Import<'a> {
     ///
     /// # Errors
     /// When etcd cannot be read, or the new cluster cannot take its data or its users.
-    #[must_use]
     pub fn load(
         mut cluster: NewCluster,
         source: Source,
@@ -105,7 +104,6 @@ impl<'a> Import<'a> {
     ///
     /// # Errors
     /// When changes were missed, or the copy differs from etcd.
-    #[must_use]
     pub fn follow(mut self, mut cutover: Signal) -> LocalBoxFuture<'a, anyhow::Result<Restored>> {
         Box::pin(async move {
             loop {

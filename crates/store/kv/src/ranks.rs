@@ -238,7 +238,7 @@ impl Ranks {
             let has_ended = present.tombstones.has_ended(&version);
             bytes += at.len() + version.start.len();
             let counted = Counted::of(&version.summary());
-            piece.push((at.slice(CURRENT_HEAD_BYTES..), Some(counted).filter(|_| !has_ended)));
+            piece.push((at.slice(CURRENT_HEAD_BYTES..), (!has_ended).then_some(counted)));
             let is_full = piece.len() == COUNTED_AT_REST || bytes >= COUNTED_BYTES_MAX;
             if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });

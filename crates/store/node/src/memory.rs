@@ -77,16 +77,6 @@ impl MemoryBudget {
     }
 }
 
-/// Lets the allocator collect this thread's free blocks, and return free pages to the system.
-///
-/// mimalloc does that only at each 10,000th allocation of a thread that has more than 1 KiB. An idle thread would need minutes for so many.
-/// Rejected: `mi_collect`, which its crate offers only to `unsafe` code.
-pub(crate) fn wake_allocator() {
-    for _ in 0..10_000 {
-        drop(std::hint::black_box(Vec::<u8>::with_capacity(2 << 10)));
-    }
-}
-
 /// The part of the budget that one running keyspace has.
 pub struct MemoryShare {
     budget: Arc<MemoryBudget>,

@@ -50,7 +50,7 @@ pub fn fence(text: &str) -> Result<Fence, String> {
 /// If the id has the wrong length, or characters that gRPC's metadata cannot contain.
 pub fn operation_id(text: &str) -> Result<Bytes, String> {
     let is_plain = text.bytes().all(|byte| (b' '..=b'~').contains(&byte));
-    let id = Some(text).filter(|_| is_plain && check_id(text.as_bytes()).is_ok());
+    let id = (is_plain && check_id(text.as_bytes()).is_ok()).then_some(text);
     let why = || format!("`{text}` is not an operation id: 1 to {ID_BYTES_MAX} letters, digits or signs of ASCII");
     id.map(|id| Bytes::copy_from_slice(id.as_bytes())).ok_or_else(why)
 }

@@ -113,7 +113,7 @@ impl Coldness {
     pub(super) fn on_read(&self, took: Duration) {
         let next =
             |points: u32| if took > SLOW { Some(POINTS_MAX.min(points + SLOW_POINTS)) } else { points.checked_sub(1) };
-        let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next); // fails at 0
+        let _ = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, next); // fails at 0
     }
 }
 

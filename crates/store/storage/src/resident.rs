@@ -33,7 +33,7 @@ impl Allowance {
     /// Takes `after` bytes in place of `before`. Returns whether there was room.
     pub(super) fn exchange(&self, before: u64, after: u64) -> bool {
         let changed = |taken: u64| Some(taken - before + after).filter(|taken| *taken <= self.bytes_max);
-        self.taken_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, changed).is_ok()
+        self.taken_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, changed).is_ok()
     }
 }
 
@@ -52,7 +52,7 @@ impl Claim {
         }
         let Allowance { bytes_max, taken_bytes } = &*self.allowance;
         let grown = |taken: u64| Some(taken + more).filter(|taken| taken + bytes / FREE_PART <= *bytes_max);
-        let fits = taken_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grown).is_ok();
+        let fits = taken_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, grown).is_ok();
         if fits {
             self.bytes.fetch_add(more, Ordering::Relaxed);
         }

@@ -75,7 +75,7 @@ impl Record {
 }
 
 fn detail(described: &Description, status: Status) -> Value {
-    let (start, end) = (&described.start, Some(described).filter(|_| status != Status::Running));
+    let (start, end) = (&described.start, (status != Status::Running).then_some(described));
     let not_redrivable = end.map_or(Some("Execution is RUNNING and cannot be redriven"), |end| end.not_redrivable);
     let output = end.and_then(|end| end.output.as_ref());
     let mut detail = json!({

@@ -32,7 +32,6 @@ impl Spool {
     /// The JSON of each result on a shelf, in the order of the children. It waits while the shard does not answer.
     ///
     /// It ends with an error if the map run has gone on meanwhile, as it may under another head. What it has given is then incomplete.
-    #[must_use]
     pub fn results(&self, shelf: Shelf) -> BoxStream<'_, Result<Bytes, CallFailure>> {
         let start = (self.span(shelf, 0), LARGE_ENTRIES_MAX, 0);
         let pages = stream::try_unfold(start, move |(span, limit, count)| async move {

@@ -78,7 +78,7 @@ impl Api {
         let first = self.next_tick(&wanted, now).await?;
         let kind = if request.text("cron").starts_with("at(") { "time" } else { "cron expression" };
         let first = first.map_err(|reason| Exception::validation(format!("Invalid {kind}: {reason}")))?;
-        wanted.due = Some(first).filter(|_| !is_paused);
+        wanted.due = (!is_paused).then_some(first);
         let machine_arn = target.machine();
         for _ in 0..ATTEMPTS_MAX {
             let machine = self.active_machine(&machine_arn).await?;

@@ -61,7 +61,6 @@ pub enum Report<'a> {
 ///
 /// # Errors
 /// When the user may not take the tasks, or a second signal comes.
-#[must_use]
 pub fn run(api: &StepFunctions, settings: WorkerSettings) -> LocalBoxFuture<'_, anyhow::Result<()>> {
     Box::pin(async move {
         let WorkerSettings { activity_arn, concurrency, count, heartbeat, command, report } = settings;

@@ -180,7 +180,6 @@ impl Workflows {
     }
 
     /// Starts the engine as soon as the cluster has workflows, so that this node does its part also if no client asks it.
-    #[must_use]
     pub fn start_when_used(self, frontend: Frontend) -> LocalBoxFuture<'static, ()> {
         Box::pin(async move {
             tokio::select! {
@@ -208,7 +207,6 @@ impl Workflows {
     }
 
     /// Answers a request with its JSON. Dropping the future cancels the request.
-    #[must_use]
     pub fn respond<'a>(&'a self, frontend: &'a Frontend, request: Request) -> BoxFuture<'a, Result<String, Exception>> {
         Box::pin(async move {
             self.check_role(frontend)?;

@@ -92,7 +92,7 @@ impl Decider {
         let Change::Leave(node) = change else { return None };
         let (lease, granted) = (self.lease?, *self.granted.get(&node)?);
         let left = Staleness::proven(granted).remaining(lease.waits, now);
-        Some((node, left)).filter(|_| left > Duration::ZERO)
+        (left > Duration::ZERO).then_some((node, left))
     }
 
     /// A node that reports its pace needs an invitation for its joiner.

@@ -52,7 +52,7 @@ pub fn start(demo: &Demo, client: &Client, ports: Ports) {
 }
 
 async fn write_and_read(client: Client, prefix: &str, count: u32, pause: Duration) {
-    for round in 0_u64.. {
+    for round in 0..=u64::MAX {
         let key = format!("{prefix}{}", 1 + rand::random_range(0..count));
         let _ = client.put(&key, round.to_string()).await;
         let _ = client.get(&key).await;

@@ -190,7 +190,7 @@ impl<M: Machine, O: OrderedBy> Client<M, O> {
 
     /// Removes the request from the queue. `None` if it belongs to an earlier epoch, or was answered before.
     fn finish(&mut self, operation: OperationId, cx: &mut Context<'_, Self>) -> Option<Waiting<M::Command, M::Query>> {
-        let number = Some(operation.number).filter(|_| operation.epoch == self.epoch)?;
+        let number = (operation.epoch == self.epoch).then_some(operation.number)?;
         let waiting = self.waiting.remove(&number)?;
         self.waiting_weight -= weight_of::<M>(&waiting.request);
         if let (Some(pace), Some(asked)) = (&mut self.pace, waiting.asked) {

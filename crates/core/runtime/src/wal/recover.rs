@@ -333,7 +333,7 @@ impl<'d> Segments<'d> {
 
     /// All intact batch heads in `bytes`, whether or not they follow each other.
     fn heads_in(&self, bytes: &[u8], start: WalPosition) -> impl Iterator<Item = BatchHead> {
-        bytes.chunks_exact(SECTOR_BYTES).enumerate().filter_map(move |(index, sector)| {
+        bytes.as_chunks::<SECTOR_BYTES>().0.iter().enumerate().filter_map(move |(index, sector)| {
             let place = WalPosition { offset: start.offset + (index * SECTOR_BYTES) as u64, ..start };
             Some(BatchHead::decode(sector, self.folder, place)?.0)
         })

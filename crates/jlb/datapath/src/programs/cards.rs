@@ -148,7 +148,7 @@ fn attach_anew(
     pin: Option<PathBuf>,
 ) -> anyhow::Result<()> {
     let program = loaded(object, name)?;
-    let link = program.attach_to_if_index(device.index, mode)?;
+    let link = program.attach(device.index, mode)?;
     if let Some(pin) = pin {
         FdLink::try_from(program.take_link(link)?)?.pin(pin)?;
     }

@@ -85,7 +85,7 @@ impl Maps {
         let hosts = self.hosts.iter().map(|host| Ok(Ipv4Addr::from(layout::part(&host?, 0))));
         let hosts: Vec<_> = hosts.collect::<Result<_, MapError>>()?;
         // Another release may have noted the next hops in another form.
-        (0..).zip(&hosts).try_for_each(|(slot, host)| self.hosts.set(slot, layout::host(*host), 0))?;
+        (0..).zip(&hosts).try_for_each(|(slot, host)| self.hosts.set(slot, &layout::host(*host), 0))?;
         let four = self.flows4.iter().map(|entry| entry.map(|(key, slots)| (Key::V4(key), slots)));
         let six = self.flows6.iter().map(|entry| entry.map(|(key, slots)| (Key::V6(key), slots)));
         let mut flows = Vec::new();
@@ -104,7 +104,7 @@ impl Maps {
         if self.published.replace(self.settings) == Some(self.settings) {
             return Ok(());
         }
-        self.settings_map.set(0, self.settings.bytes(), 0)
+        self.settings_map.set(0, &self.settings.bytes(), 0)
     }
 
     /// Call this after the flows of hosts that have left are removed, since their slots become free.
@@ -125,7 +125,7 @@ impl Maps {
         // When the two change places, the new one is sent first. So only the old one is refused for a moment, which fewer machines send.
         self.settings.tokens = own;
         self.publish()?;
-        self.other_tokens.set(0, other, 0)
+        self.other_tokens.set(0, &other, 0)
     }
 
     pub(super) fn set_cards(&mut self, cards: impl Iterator<Item = (u32, Path)>) -> Result<(), MapError> {
@@ -138,7 +138,7 @@ impl Maps {
     /// Without any, a host sends its replies itself. The unspecified address stands for an egress that only user space reaches.
     pub fn set_egresses(&mut self, egresses: Vec<Ipv4Addr>) -> Result<(), MapError> {
         if self.written_egresses.as_ref() != Some(&egresses) {
-            (0..).zip(&egresses).try_for_each(|(at, egress)| self.egresses.set(at, egress.octets(), 0))?;
+            (0..).zip(&egresses).try_for_each(|(at, egress)| self.egresses.set(at, &egress.octets(), 0))?;
             self.settings.egress_count = egresses.len() as u32;
             self.written_egresses = Some(egresses);
         }
@@ -182,7 +182,7 @@ impl Maps {
                 table[place(sum)..place(sum + share)].fill(self.host_slot(*host)?);
                 sum += share;
             }
-            self.spreads.insert(layout::service(service), table, 0)?;
+            self.spreads.insert(&layout::service(service), &table, 0)?;
         }
         self.written_spreads = spreads;
         Ok(())
@@ -196,7 +196,7 @@ impl Maps {
     fn host_slot(&mut self, host: Ipv4Addr) -> Result<u16, MapError> {
         let (slot, is_new) = slot(&mut self.host_slots, host);
         if is_new {
-            self.hosts.set(slot, layout::host(host), 0)?;
+            self.hosts.set(slot, &layout::host(host), 0)?;
             self.reset(slot)?;
         }
         Ok(slot as u16)
@@ -230,16 +230,16 @@ impl Maps {
         match key {
             Key::V4(key) => {
                 self.clear_entry(&key)?;
-                self.flows4.insert(key, slots, 0)?;
+                self.flows4.insert(&key, &slots, 0)?;
                 let (entry, hash) = layout::entry(&key, slots);
                 let mut bucket = self.buckets.get(&(hash & self.settings.bucket_mask), 0)?;
                 let Some(free) = bucket.iter_mut().find(|own| own[3] == 0).filter(|_| !Key::V4(key).is_parked()) else {
                     return Ok(());
                 };
                 *free = entry;
-                self.buckets.set(hash & self.settings.bucket_mask, bucket, 0)
+                self.buckets.set(hash & self.settings.bucket_mask, &bucket, 0)
             }
-            Key::V6(key) => self.flows6.insert(key, slots, 0),
+            Key::V6(key) => self.flows6.insert(&key, &slots, 0),
         }
     }
 
@@ -250,7 +250,7 @@ impl Maps {
             return Ok(());
         };
         *own = [0; 4];
-        self.buckets.set(hash & self.settings.bucket_mask, bucket, 0)
+        self.buckets.set(hash & self.settings.bucket_mask, &bucket, 0)
     }
 
     fn take_out(&mut self, key: Key) -> Option<[u16; 2]> {
@@ -312,7 +312,7 @@ fn slot<K: Ord>(slots: &mut BTreeMap<K, u32>, key: K) -> (u32, bool) {
 fn replace_keys<K: Pod + Ord>(map: &mut HashMap<MapData, K, u32>, wanted: BTreeSet<K>) -> Result<(), MapError> {
     let present = map.keys().collect::<Result<BTreeSet<_>, _>>()?;
     present.difference(&wanted).try_for_each(|key| map.remove(key))?;
-    wanted.difference(&present).try_for_each(|key| map.insert(key, 1, 0))
+    wanted.difference(&present).try_for_each(|key| map.insert(key, &1, 0))
 }
 
 fn replace<K: Pod + Ord, V: Pod>(map: &mut HashMap<MapData, K, V>, wanted: BTreeMap<K, V>) -> Result<(), MapError> {

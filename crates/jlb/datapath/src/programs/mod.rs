@@ -8,14 +8,14 @@ mod layout;
 mod maps;
 
 use std::collections::BTreeSet;
+use std::ffi::CString;
 use std::net::IpAddr;
 use std::path::{Path as FilePath, PathBuf};
 
 use anyhow::{Context, ensure};
 use aya::maps::MapError;
 use aya::programs::links::{FdLink, LinkOrder, PinnedLink};
-use aya::programs::tc::TcAttachOptions;
-use aya::programs::{SchedClassifier, TcAttachType};
+use aya::programs::{SchedClassifier, TcAttach, TcAttachType};
 use aya::{Ebpf, EbpfLoader};
 use quorate_protocols::gossip::Roles;
 
@@ -166,7 +166,8 @@ fn attach_tc(
         }
         std::fs::remove_file(pin)?; // its device is gone
     }
-    let link = program.attach_with_options(device, side, TcAttachOptions::TcxOrder(LinkOrder::default()))?;
+    let link = program
+        .attach(CString::new(device)?.as_c_str(), TcAttach::Tcx { attach_type: side, order: LinkOrder::default() })?;
     if let Some(pin) = pin {
         FdLink::try_from(program.take_link(link)?)?.pin(pin)?;
     }

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use rand::seq::SliceRandom as _;
-use simple_dns::rdata::{RData, SOA, SRV};
+use simple_dns::rdata::{OPT, RData, SOA, SRV};
 use simple_dns::{CLASS, Label, Name, Packet, PacketFlag, QCLASS, QTYPE, Question, RCODE, ResourceRecord, TYPE};
 
-use super::query::{Head, OPT_TYPE, Query};
+use super::query::{Head, Query};
 use super::zone::{self, Directory, Endpoint, Node};
 
 /// The longest answer over UDP without EDNS.
@@ -22,9 +22,7 @@ const EDNS_BYTES_MAX: u16 = 1232;
 const RECORDS_MAX: usize = 512;
 /// The shortest record: an A record with a compressed name.
 const RECORD_BYTES_MIN: usize = 16;
-const OPT_BYTES: usize = 11;
-/// The upper bits of BADVERS, which go into the OPT record.
-const BAD_VERSION: u8 = 1;
+const OUR_EDNS: OPT<'_> = OPT { opt_codes: Vec::new(), udp_packet_size: EDNS_BYTES_MAX, version: 0, flags: 0 };
 
 /// How a query came.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,32 +35,28 @@ pub(super) enum Carrier {
 pub(super) fn answer(message: &[u8], carrier: Carrier, domain: &str, directory: Directory<'_>) -> Option<Vec<u8>> {
     let head = Head::parse(message)?;
     if !head.is_standard_query() {
-        return Some(head.refusal(RCODE::NotImplemented as u16));
+        return Some(head.refusal(RCODE::NotImplemented.into()));
     }
-    let Some(query) = Query::parse(message) else { return Some(head.refusal(RCODE::FormatError as u16)) };
-    let Ok(class) = QCLASS::try_from(query.class) else { return Some(head.refusal(RCODE::Refused as u16)) };
+    let Some(query) = Query::parse(message) else { return Some(head.refusal(RCODE::FormatError.into())) };
     let bytes_max = usize::from(match (carrier, query.edns) {
         (Carrier::Tcp, _) => u16::MAX,
         (Carrier::Udp, Some(edns)) => edns.udp_bytes_max.clamp(CLASSIC_BYTES_MAX, EDNS_BYTES_MAX),
         (Carrier::Udp, None) => CLASSIC_BYTES_MAX,
     });
     let labels: Vec<_> = query.labels.iter().map(|&label| Label::new_unchecked(label)).collect();
-    let kind = QTYPE::try_from(query.kind).unwrap_or(QTYPE::TYPE(TYPE::Unknown(query.kind)));
+    let (kind, class) = (QTYPE::try_from(query.kind).ok()?, QCLASS::try_from(query.class).ok()?); // neither fails
     let question = Question::new(Name::new_with_labels(&labels), kind, class, false);
 
     let mut packet = Packet::new_reply(head.id);
     packet.set_flags(PacketFlag::from_bits_truncate(head.flags) & PacketFlag::RECURSION_DESIRED);
-    let is_version_known = query.edns.is_none_or(|edns| edns.version == 0);
-    if is_version_known {
-        let records_max = RECORDS_MAX.min(bytes_max / RECORD_BYTES_MIN);
-        *packet.rcode_mut() = fill(&mut packet, &question, domain, directory, records_max);
-    }
+    *packet.opt_mut() = query.edns.map(|_| OUR_EDNS);
+    *packet.rcode_mut() = if query.edns.is_none_or(|edns| edns.version == OUR_EDNS.version) {
+        fill(&mut packet, &question, domain, directory, RECORDS_MAX.min(bytes_max / RECORD_BYTES_MIN))
+    } else {
+        RCODE::BADVERS
+    };
     packet.questions.push(question);
-    let mut bytes = fit(packet, bytes_max - query.edns.map_or(0, |_| OPT_BYTES), carrier)?;
-    if query.edns.is_some() {
-        append_opt(&mut bytes, if is_version_known { 0 } else { BAD_VERSION });
-    }
-    Some(bytes)
+    fit(packet, bytes_max, carrier)
 }
 
 /// Adds the records that answer `question`.
@@ -164,15 +158,6 @@ fn fit(mut packet: Packet<'_>, bytes_max: usize, carrier: Carrier) -> Option<Vec
     }
 }
 
-/// simple-dns would write the extended code into the wrong byte.
-fn append_opt(message: &mut Vec<u8>, extended_code: u8) {
-    let additional_count = u16::from_be_bytes([message[10], message[11]]) + 1;
-    message[10..12].copy_from_slice(&additional_count.to_be_bytes());
-    message.push(0);
-    message
-        .extend([OPT_TYPE, EDNS_BYTES_MAX, u16::from(extended_code) << 8, 0, 0].into_iter().flat_map(u16::to_be_bytes));
-}
-
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
@@ -180,8 +165,9 @@ mod tests {
 
     use super::*;
 
-    fn query(name: &str, kind: TYPE) -> Vec<u8> {
+    fn query(name: &str, kind: TYPE, has_edns: bool) -> Vec<u8> {
         let mut packet = Packet::new_query(7);
+        *packet.opt_mut() = has_edns.then_some(OUR_EDNS);
         packet.questions.push(Question::new(Name::new_unchecked(name), kind.into(), CLASS::IN.into(), false));
         packet.build_bytes_vec().expect("it is short")
     }
@@ -194,7 +180,8 @@ mod tests {
     #[test]
     fn an_answer_is_truncated_exactly_when_a_target_is_missing() {
         for (kind, count) in [TYPE::A, TYPE::SRV].into_iter().flat_map(|kind| (0..45).map(move |count| (kind, count))) {
-            let bytes = answer(&query("web.service.q", kind), Carrier::Udp, "q", &targets(count)).expect("an answer");
+            let bytes =
+                answer(&query("web.service.q", kind, false), Carrier::Udp, "q", &targets(count)).expect("an answer");
             let packet = Packet::parse(&bytes).expect("it is well-formed");
             assert!(bytes.len() <= 512 && (count == 0 || !packet.answers.is_empty()));
             assert_eq!(packet.has_flags(PacketFlag::TRUNCATION), packet.answers.len() < count as usize, "{count}");
@@ -208,10 +195,7 @@ mod tests {
         let names = ["web.service.q", "_web._tcp.service.q", "a.web.service.q", "0a000001.addr.q", "q", &long];
         for _ in 0..5000 {
             let kind = [TYPE::A, TYPE::SRV, TYPE::SOA][random.random_range(0..3)];
-            let mut message = query(names[random.random_range(0..names.len())], kind);
-            if random.random() {
-                append_opt(&mut message, 0);
-            }
+            let mut message = query(names[random.random_range(0..names.len())], kind, random.random());
             for _ in 0..random.random_range(0..3) {
                 let at = random.random_range(0..message.len());
                 message[at] = [0, 1, 0xc0, b'_', random.random()][random.random_range(0..5)];

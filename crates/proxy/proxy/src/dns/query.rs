@@ -2,14 +2,13 @@
 //!
 //! A query has one question and at most an OPT record, so this reads only that, in one pass and without following compression pointers.
 //!
-//! Rejected: `simple_dns::Packet::parse`. It fails on a question of a type that it does not know, which must get an empty answer, and it
-//! reads the version of EDNS from the wrong byte.
+//! Rejected: `simple_dns::Packet::parse`. It decodes every record and name that a stranger sends.
 
 use bytes::Buf as _;
 
 const RESPONSE_FLAG: u16 = 0x8000;
 const OPCODE_MASK: u16 = 0x7800;
-pub(super) const OPT_TYPE: u16 = 41;
+const OPT_TYPE: u16 = 41;
 const LABEL_BYTES_MAX: u8 = 63;
 const NAME_BYTES_MAX: usize = 255;
 const POINTER: u8 = 0xc0;

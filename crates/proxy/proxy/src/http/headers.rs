@@ -70,7 +70,7 @@ impl<'a> Outgoing<'a> {
         let is_trusted = trusting.is_some();
         let forwarded = trusting.and_then(|entry| ForwardedClient::find(&request.headers, entry));
         let mut new_id = [0; 32];
-        for (digits, byte) in new_id.chunks_exact_mut(2).zip(rand::random::<u128>().to_le_bytes()) {
+        for (digits, byte) in new_id.as_chunks_mut::<2>().0.iter_mut().zip(rand::random::<u128>().to_le_bytes()) {
             digits[0] = b"0123456789abcdef"[usize::from(byte >> 4)];
             digits[1] = b"0123456789abcdef"[usize::from(byte & 15)];
         }

@@ -91,8 +91,7 @@ impl Counters {
     }
 
     pub(super) fn take_place(self: &Arc<Self>) -> Option<ClientSlot> {
-        let taken =
-            self.clients.fetch_update(Relaxed, Relaxed, |count| (count < self.clients_max).then_some(count + 1));
+        let taken = self.clients.try_update(Relaxed, Relaxed, |count| (count < self.clients_max).then_some(count + 1));
         if taken.is_err() {
             self.clients_max_reached.fetch_add(1, Relaxed);
         }

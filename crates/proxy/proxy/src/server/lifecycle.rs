@@ -217,7 +217,7 @@ async fn notify(states: Vec<NotifyState<'static>>) {
         return;
     }
     // The socket blocks while systemd is busy.
-    if let Ok(Err(error)) = tokio::task::spawn_blocking(move || sd_notify::notify(false, &states)).await {
+    if let Ok(Err(error)) = tokio::task::spawn_blocking(move || sd_notify::notify(&states)).await {
         tracing::warn!("cannot report to systemd: {error}. Check NOTIFY_SOCKET, or unset it");
     }
 }

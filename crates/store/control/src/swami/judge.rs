@@ -132,7 +132,7 @@ impl<'a> Case<'a> {
     /// Of the nodes that miss a node of the chain and are missed by it, the one with the most broken links, if those are a `majority`.
     /// Another majority must have fewer, or else the network is at fault.
     fn worst_end(&self, gone: &[NodeId], majority: usize) -> Option<NodeId> {
-        let reach = |node: &NodeId| Some(&self.seen.get(node)?.report.condition.reach).filter(|_| !gone.contains(node));
+        let reach = |node: &NodeId| (!gone.contains(node)).then_some(&self.seen.get(node)?.report.condition.reach);
         let misses = |one: &NodeId, other: &NodeId| reach(one).is_some_and(|reach| reach.unreached.contains(other));
         let is_end = |node: &&NodeId| self.configuration.replicas().any(|it| misses(node, &it) && misses(&it, node));
         let broken_count = |node: &NodeId| {

@@ -332,7 +332,7 @@ impl Machine for System {
             Command::Lead { chain, node } => state.lead(*chain, *node),
             Command::TakeOver => Ok(state.take_over()),
             Command::Change { chain, change, expected } => {
-                state.change(*chain, *change, Some(*expected).filter(|_| !self.ignores_revision))
+                state.change(*chain, *change, (!self.ignores_revision).then_some(*expected))
             }
             Command::Level(level) => Ok(state.raise_level(*level)),
             Command::Rest { node, keyspaces } => Ok(state.rest(*node, keyspaces)),

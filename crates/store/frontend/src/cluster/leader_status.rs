@@ -180,7 +180,6 @@ impl LeaderStatus {
     }
 
     /// Completes when there has been no leader for `LEADERLESS_MAX`.
-    #[must_use]
     pub fn leaderless(&self) -> Leaderless {
         let mut leaderless = self.changes();
         Box::pin(async move {

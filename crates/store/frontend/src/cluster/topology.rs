@@ -145,7 +145,6 @@ impl Topology {
     }
 
     /// Like [`Topology::decided`], with all changes from before the call. `None` if the `_system` log does not answer soon.
-    #[must_use]
     pub fn decided_by_now(&self) -> BoxFuture<'_, Option<Box<Decided>>> {
         Box::pin(async move {
             let asking = self.ask_system(LogRequest::Query(swami::Query::Since(self.state().revision)));

@@ -49,7 +49,6 @@ impl Journals {
     }
 
     /// Fetches from one node after the other, for ever.
-    #[must_use]
     pub fn follow(&self) -> BoxFuture<'static, ()> {
         let this = self.clone();
         Box::pin(async move {

@@ -160,7 +160,7 @@ impl<'f> Forwarding<'f> {
                     {
                         return Err(Error::TimedOut);
                     }
-                    self.unknown = Some(number).filter(|_| self.request.retry() != Retry::Freely);
+                    self.unknown = (self.request.retry() != Retry::Freely).then_some(number);
                     (may_succeed_later, self.since) = (true, Instant::now());
                 }
                 Some(Outcome::Unknown | Outcome::Severed) | None => return Err(Error::TimedOut),

@@ -224,7 +224,7 @@ impl Run<'_, '_> {
         };
         self.write(previous, kind, details);
         let error = end.error.as_deref().unwrap_or(end.status.name());
-        self.end_execution_span(Some(error).filter(|_| end.status != Status::Succeeded));
+        self.end_execution_span((end.status != Status::Succeeded).then_some(error));
         self.execution.deadline = None;
         self.execution.end = Some(End { at: self.step.now, ..end });
     }

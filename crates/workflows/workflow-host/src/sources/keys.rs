@@ -157,7 +157,7 @@ impl Feed for Changes {
 fn message(kind: EventKind, kv: &KeyValue) -> Message {
     let mut input =
         json!({"type": if kind == EventKind::Put { "PUT" } else { "DELETE" }, "revision": kv.mod_revision.0});
-    let value = Some(("value", &kv.value)).filter(|_| kind == EventKind::Put);
+    let value = (kind == EventKind::Put).then_some(("value", &kv.value));
     for (name, bytes) in [("key", &kv.key)].into_iter().chain(value) {
         let (member, text) = match str::from_utf8(bytes) {
             Ok(text) => (name.to_owned(), Value::from(text)),

@@ -49,7 +49,6 @@ impl<'t> ServiceTask<'t> {
     }
 
     /// Reads keys.
-    #[must_use]
     pub fn read(&self, range: Range) -> BoxFuture<'_, Result<Vec<KeyValue>, CallFailure>> {
         Box::pin(async move {
             let call = call_of(self.invocation.author.as_deref());
@@ -69,7 +68,6 @@ impl<'t> ServiceTask<'t> {
     /// 1. The task has read the keys.
     /// 2. After that, the execution still waits for this operation. So no later step of it has begun before the read.
     /// 3. If a later step has written one of the keys since, the conditions fail.
-    #[must_use]
     pub fn write(&self, txn: Txn) -> BoxFuture<'_, Result<Option<u64>, CallFailure>> {
         Box::pin(async move {
             self.check_awaited().await?;

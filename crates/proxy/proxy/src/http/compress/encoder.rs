@@ -105,7 +105,7 @@ impl Share {
             Encoding::Brotli => (4 << 20, MEMORY_BYTES_MAX / 2),
         };
         let limit = if matches!(life, Life::Long) { limit / 2 } else { limit };
-        MEMORY_BYTES.fetch_update(Relaxed, Relaxed, |used| Some(used + bytes).filter(|used| *used <= limit)).ok()?;
+        MEMORY_BYTES.try_update(Relaxed, Relaxed, |used| Some(used + bytes).filter(|used| *used <= limit)).ok()?;
         Some(Self(bytes))
     }
 }

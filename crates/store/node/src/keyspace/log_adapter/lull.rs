@@ -9,7 +9,6 @@ use quorate_runtime::host::AdapterContext;
 
 use super::checkpoint::order_checkpoint;
 use super::{Checkpoints, Observation, Replica, Role, SMALL_LOG_BYTES};
-use crate::memory;
 
 /// After so long without a new entry, the checkpoint begins. That leaves it three seconds before the keyspace can sleep.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
@@ -62,7 +61,8 @@ impl Lull {
             Step::Release if is_stored && order_checkpoint(replica, observation, cx).is_ok() => {
                 (self.step, self.was_long) = (Step::Done(cx.now), false);
             }
-            Step::Done(since) if cx.now - since < GIVE_BACK_FOR => memory::wake_allocator(),
+            // The allocator collects by itself only in a thread that allocates much.
+            Step::Done(since) if cx.now - since < GIVE_BACK_FOR => mimalloc::collect(false),
             _ => {} // too early or too late, or the next tick tries again
         }
     }
