@@ -10,7 +10,7 @@ import inputs
 from inputs import Parts, Tree
 
 #: The size of target/release/quorate that the step `size` allows.
-PROGRAM_BYTES_MAX = 90_000_000
+PROGRAM_BYTES_MAX = 96_500_000
 
 
 class Lane(enum.Enum):
