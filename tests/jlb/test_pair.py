@@ -227,6 +227,23 @@ def test_a_machine_resets_nothing_while_its_setup_is_removed(lab):
     assert "quorate0" not in machine.shell("ip link show")
 
 
+def test_a_machine_gives_up_the_addresses_while_their_device_still_has_its_routes(lab):
+    of_links_and_addresses, new_link, deleted_address, is_up = 0x11, 16, 21, 1
+    fleet = FileFleet(lab, count=1)
+    [machine] = fleet.machines
+    machine.kill()
+    with machine.socket(socket.AF_NETLINK, socket.SOCK_RAW) as changes:
+        changes.bind((0, of_links_and_addresses))
+        changes.settimeout(5)
+        machine.shell(f"{lab.binary} jlb clean --file {fleet.file} --pins {lab.home}/pins")
+        while True:
+            change = changes.recv(8192)
+            kind, flags = struct.unpack_from("=4xH18xI", change)
+            if kind == deleted_address and socket.inet_aton(LOCAL) in change:
+                break
+            assert not (kind == new_link and b"quorate0" in change) or flags & is_up, "the device went down first"
+
+
 def test_a_rule_for_local_addresses_that_an_operator_has_moved_stays_where_it_is(lab):
     fleet = FileFleet(lab, count=1)
     [machine] = fleet.machines

@@ -352,8 +352,10 @@ fn routes_in(family: &str, table: u32) -> BTreeMap<String, Option<String>> {
 
 /// Removes the TUN device with its addresses and routes, the rules, and the table of nftables.
 pub(crate) fn remove() -> anyhow::Result<()> {
-    // The addresses go first: without the rules, the kernel would reset the connections of other hosts.
+    // The addresses go first: without the routes and rules, the kernel would reset the connections of other hosts. A device that is
+    // deleted loses its routes before its addresses.
     if query(&format!("link show dev {TUN}")).is_ok() {
+        remove_addresses(|_| true)?;
         ip(&format!("link delete dev {TUN}"))?;
     }
     for rule in query(&format!("-4 rule list preference {NEXT}"))? {
