@@ -158,6 +158,7 @@ STRICTER = {
         r"HTTP/1.1: the chunk size '4\r\n'",
         r"HTTP/1.1: the end of chunks '\n0\r\n\r\n'",
         r"HTTP/1.1: the end of chunks '\r\n0\n\r\n'",
+        "HTTP/1.1: a bare LF ends the trailers",
     ],
     "the framing is faulty or in doubt (RFC 9112, 6.1; RFC 9110, 8.6; RFC 9113, 8.1.1)": [
         "HTTP/1.1: chunked in HTTP/1.0",
@@ -187,7 +188,6 @@ DIFFERENT = {
     "HTTP/1.1: the line 'GET /a#b HTTP/1.1'": (FRAGMENT, ["GET /a HTTP/1.1"]),
     "HTTP/2: :path '/a#b'": (FRAGMENT, ["POST /a HTTP/1.1"]),
     "HTTP/1.1: the line 'GET http://a/b HTTP/1.1'": ("an origin gets the origin form (RFC 9112, 3.2.1)", ["GET /b HTTP/1.1"]),
-    "HTTP/1.1: a bare LF ends the trailers": ("hyper reads trailers up to CRLF CRLF, and drops what follows the bare LF", ["POST / HTTP/1.1"]),
     "HTTP/2: a length in trailers": ("the field is removed; HAProxy refuses the request", ["POST / HTTP/1.1"]),
 }
 
