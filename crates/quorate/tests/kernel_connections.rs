@@ -110,7 +110,8 @@ async fn a_node_refuses_clients_before_it_runs_out_of_file_descriptors() {
     until("a client finds no place", || {
         let mut connection = TcpStream::connect(client).expect("it listens");
         connection.set_read_timeout(Some(Duration::from_millis(20))).expect("not zero");
-        let is_open = matches!(connection.read(&mut [0]), Err(error) if error.kind() == ErrorKind::WouldBlock);
+        // Unlike `read`, this is not ended by a signal, as when the node of another test exits.
+        let is_open = matches!(connection.read_exact(&mut [0]), Err(error) if error.kind() == ErrorKind::WouldBlock);
         connections.push(connection);
         (!is_open).then_some(())
     });
