@@ -9,7 +9,7 @@ if [[ ! -e $WORK/ready ]]; then
     tar -xzf "$WORK/$TARBALL" -C "$WORK"
     (cd "$WORK/package" && npm install --silent --no-audit --no-fund --ignore-scripts --omit=dev \
         && npm install --silent --no-audit --no-fund --ignore-scripts --no-save \
-            mocha@8 chai@4 chai-as-promised@7 chai-subset@1 sinon@9)
+            mocha@12 chai@4 chai-as-promised@7 chai-subset@1 sinon@9)
     # The certificates are not in the package: new ones, for this run's loopback only.
     CERTS=$WORK/package/lib/src/test/certs
     mkdir -p "$CERTS/certs" "$CERTS/private"
