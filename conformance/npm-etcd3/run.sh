@@ -30,5 +30,5 @@ trap 'kill $FRONT 2>/dev/null' EXIT
 for _ in $(seq 100); do [[ -s $OUT/port ]] && break; sleep 0.05; done
 export ETCD_ADDR=127.0.0.1:$(cat "$OUT/port") ETCD_VERSION=3.4.23
 recorded env -C "$WORK/package" node_modules/.bin/mocha --exit --timeout 20000 --reporter json \
-    --require lib/src/test/_setup.js 'lib/src/test/*.test.js'
+    --require "$HERE/server_name.js" --require lib/src/test/_setup.js 'lib/src/test/*.test.js'
 judge mocha "$OUT/log"
