@@ -61,6 +61,7 @@ on_patroni() {
 
 install() {
     local missing=()
+    node -e 'process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)' || { echo "FAILED install: install Node 26 with npm; Debian's is older"; return 1; }
     need() { command -v "$1" >/dev/null || missing+=("$2"); }
     need etcdctl etcd-client
     need g++ g++
@@ -71,8 +72,6 @@ install() {
     need dig bind9-dnsutils
     need strace strace
     need valgrind valgrind
-    need node nodejs
-    need npm npm
     need chromium chromium
     need ip iproute2
     need ethtool ethtool
