@@ -117,6 +117,17 @@ def test_yaml_keeps_its_meaning(desk, name, encoding, newline):
     }
 
 
+def test_a_pattern_that_ignores_case_keeps_ascii_and_other_letters_apart(desk):
+    matches = r'{% [$contains("\u017f", /[\W]/i), $contains("s", /[\W]/i), $contains("\u212a", /[a-z]/i)] %}'
+    definition = {"QueryLanguage": "JSONata", "StartAt": "A", "States": {"A": {"Type": "Succeed", "Output": matches}}}
+    assert desk.output("case.json", json.dumps(definition).encode()) == [True, False, False]
+
+
+def test_yaml_that_a_release_has_read_need_not_be_strict(desk):
+    text = 'StartAt: A\nStates:\n  A:\n    Type: Pass\n    End: true\n    Result:\n    - [>=, <]\n    - "one\n    two"\n'
+    assert desk.output("loose.yaml", text.encode()) == [[">=", "<"], "one two"]
+
+
 @pytest.mark.parametrize(("text", "reason"), [
     ("StartAt: A\nStates: {}\nStartAt: B\n", "line 3, column 1: the key `StartAt` is already on line 1"),
     ("StartAt: A\nStates:\n  A: [\n", "line 4"),

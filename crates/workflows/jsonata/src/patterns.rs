@@ -174,22 +174,9 @@ pub(crate) fn compile(pattern: &str, flags: &str) -> Result<Rc<Compiled>, String
     Ok(regex)
 }
 
-/// With the flag `i`, `regress` takes `ſ` for an `s` and the Kelvin sign for a `k`, so its `[\W]` would match these letters.
+/// Compiles the units of UTF-16, as JavaScript does.
 pub(crate) fn backtracking(pattern: &str, flags: &str) -> Result<Regex, regress::Error> {
-    // `\s` at both ends keeps a neighbouring `-` from making a range.
-    const NOT_WORD: &str = r"s\x00-\x2f\x3a-\x40\x5b-\x5e\x60\x7b-\u017e\u0180-\u2129\u212b-\uffff\s";
-    let (mut spelled, mut is_in_class, mut is_escaped) = (String::new(), false, false);
-    for character in pattern.chars() {
-        match character {
-            'W' if is_escaped && is_in_class && flags.contains('i') => spelled.push_str(NOT_WORD),
-            _ => spelled.push(character),
-        }
-        if !is_escaped && matches!(character, '[' | ']') {
-            is_in_class = character == '[';
-        }
-        is_escaped = !is_escaped && character == '\\';
-    }
-    Regex::from_unicode(spelled.encode_utf16().map(u32::from), flags)
+    Regex::from_unicode(pattern.encode_utf16().map(u32::from), flags)
 }
 
 /// A regular expression, and the text in which it searches.

@@ -73,8 +73,6 @@ impl Windows {
         let mut excess_bytes = 0;
         inboxes.for_each_window(|window| {
             excess_bytes += window.used_capacity().saturating_sub(self.stream_bytes as usize);
-            // h2 does not check by itself whether a window that has shrunk needs an update.
-            drop(window.release_capacity(0));
         });
         self.borrowed_bytes = uploads * (self.stream_bytes - STREAM_BYTES_MIN) as usize + excess_bytes;
         THREAD_BYTES.set(of_others + self.borrowed_bytes);

@@ -103,7 +103,7 @@ impl Proxy {
     async fn set_up(settings: ProxySettings) -> Result<Self, Error> {
         let wrong = |key: &str, why: String| Error::configuration(format!("proxy.{key}: {why}"));
         settings.check().map_err(|(key, why)| wrong(key, why))?;
-        // The allocator asks for huge pages, which double the resident memory of a small proxy. A kernel may refuse.
+        // Huge pages double the resident memory of a small proxy. A kernel may refuse.
         let _ = rustix::thread::disable_transparent_huge_pages(true);
         let counters = Arc::new(Counters::new(settings.clients_max));
         let log = settings.access_log.as_ref().map(|path| {

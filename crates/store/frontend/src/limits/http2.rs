@@ -9,7 +9,7 @@
 //! | frames for streams that this side has ended | 1,024 in a connection's life | a node whose clients cancel forwarded requests | `LOCAL_RESETS_MAX` for clients; no limit for nodes |
 //! | open streams | 200, in hyper | jetcd, with a stream for each watch | `STREAMS_MAX` |
 //! | the headers of a request | 16 KiB, in hyper | long tokens, and the baggage of traces | [`HEADERS_BYTES_MAX`] |
-//! | empty DATA frames that end no stream | 100 in a connection's life | no client that we know | h2 has no setting |
+//! | empty DATA frames that follow another and end no stream | 100 in a connection's life | no client that we know | h2 has no setting |
 //!
 //! h2 has a setting for the first limit, `data_frame_budget`, but hyper and tonic do not pass it on. So the connection's window is far
 //! larger than flow control needs, and it is the windows of the streams that slow a sender down.

@@ -5,7 +5,7 @@
 //! | both   | DATA                                 | counted, so that the waiting ones are packed in time                     |
 //! | client | HEADERS with an unusual path         | the path gets a stand-in                                                 |
 //! | target | WINDOW_UPDATE of the connection      | added up, since h2 does not tell how much may be sent                    |
-//! | target | empty DATA that ends no stream       | dropped: h2 ends a connection after 100, and some servers send one a call |
+//! | target | empty DATA that ends no stream       | dropped: h2 ends a connection after 100 that follow another empty one    |
 //!
 //! A frame that must be read is held back until it is whole. h2 could not use it earlier.
 
