@@ -421,7 +421,7 @@ mod tests {
         for index in 1..=2 {
             table.checkpoint(index, Bytes::new());
             let begun = Instant::now();
-            while table.stored() != Some(index) {
+            while table.checkpoints_waiting() > 0 {
                 assert!(begun.elapsed().as_secs() < 60, "a checkpoint is durable in time");
                 std::thread::yield_now();
             }
