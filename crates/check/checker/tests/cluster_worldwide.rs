@@ -87,6 +87,15 @@ fn every_request_is_answered_while_a_majority_is_up_whatever_the_delays() {
     holds(&with_deaths(5, |shape| shape, first(400)));
 }
 
+/// The tail hears of an entry in its predecessor's `Hello`, and the predecessor dies for good before it has passed the entry on.
+#[test]
+fn a_joiner_needs_no_entry_that_died_with_the_member_that_it_replaces() {
+    let report = with_deaths(3, |shape| shape, 1169..1170);
+    assert!(report.failure.is_none(), "{report}");
+    let awaiting = breaking(|it| it.breaking(Mutant::AwaitsPredecessorsEntries));
+    assert!(found("AwaitsPredecessorsEntries", with_deaths(3, awaiting, 1169..1170)).starts_with("all is answered"));
+}
+
 #[test]
 fn any_minority_of_the_disks_may_be_lost_at_any_moment() {
     for geography in [Geography::default(), sluggish(), Geography::worldwide(0)] {

@@ -113,7 +113,8 @@ pub struct Node<M: Machine> {
     /// Whether we know that our log is at least as long as our successor's.
     joined: bool,
     fault: Option<Fault>,
-    /// Where our log ended when the node started or took its position. A tail answers reads only when it has committed up to here.
+    /// Where our log ended when the node started or took its position. A member raises it to the last index in its predecessor's first
+    /// `Hello`. A tail answers reads only when it has committed up to here.
     read_barrier: u64,
     committed: u64,
     /// The length of the longest configuration prefix that we have heard of.

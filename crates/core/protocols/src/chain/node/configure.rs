@@ -317,10 +317,19 @@ impl<M: Machine> Node<M> {
         if !Feature::LeastCopies.is_on(self.level) {
             return self.knows_commits().then_some(self.committed);
         }
-        // A joiner may have to replace a dead member, without which we cannot find out what is committed. But earlier tails and our own
-        // earlier epochs committed only what was in our log.
-        let earlier = if self.breaks(Mutant::AdmitsBelowBarrier) { 0 } else { self.read_barrier };
-        (self.joined && self.fault.is_none()).then_some(self.committed.max(earlier))
+        // A joiner may have to replace a dead member, without which we cannot find out what is committed.
+        let bound = if self.breaks(Mutant::AdmitsBelowBarrier) { self.committed } else { self.maybe_committed() };
+        (self.joined && self.fault.is_none()).then_some(bound)
+    }
+
+    /// The last index that we or an earlier tail may have committed, and that a joiner therefore needs.
+    ///
+    /// A commit needs our disk, and a node whose disk was lost starts outside the chain. So our log has every committed entry, unless it
+    /// is an older copy that `welcome` has not noticed. Entries that only the predecessor has do not count, because the joiner may have to
+    /// replace that predecessor. Reads still wait for them (`on_hello`).
+    pub(super) fn maybe_committed(&self) -> u64 {
+        let last = if self.breaks(Mutant::AwaitsPredecessorsEntries) { u64::MAX } else { self.log.last() };
+        self.committed.max(self.read_barrier.min(last))
     }
 
     /// Whether the joiner has all committed entries, and all further commits under this prefix wait for it.

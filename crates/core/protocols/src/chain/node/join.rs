@@ -225,7 +225,7 @@ impl<M: Machine> Node<M> {
     /// From now on we pass entries to this epoch of the next node, whose log ends at `last`.
     fn link_to_receiver(&mut self, epoch: u64, last: u64) {
         let receiver = Receiver { epoch: Some(epoch), sent: last.min(self.log.last()) };
-        let catches_up_at = self.committed.max(self.read_barrier);
+        let catches_up_at = self.maybe_committed();
         match self.position.member_mut().map(|member| &mut member.downstream) {
             Some(Downstream::Successor(successor)) => *successor = Successor { receiver, reported: 0 },
             Some(Downstream::Tail(tail)) => {

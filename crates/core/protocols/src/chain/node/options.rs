@@ -155,4 +155,6 @@ pub enum Mutant {
     CommitsWhileHeld,
     /// Reports that the joiner has caught up when it has only the entries that the tail knows to be committed.
     AdmitsBelowBarrier,
+    /// Requires the joiner to have entries that only the tail's predecessor has.
+    AwaitsPredecessorsEntries,
 }
