@@ -215,6 +215,25 @@ def test_a_node_that_has_lost_its_vote_counts_for_no_majority_although_it_has_he
     assert (status["system_answered"], status["system_lost"]) == ([1, 2], [4])
 
 
+@pytest.mark.parametrize("has_configuration", [True, False])
+def test_the_only_member_of_a_chain_never_passes_its_emptied_folder_for_the_data(cluster, has_configuration):
+    """`node join` writes a configuration in which the node is the whole first chain. By the third start, the node knows its promises."""
+    settled(cluster)[0].quorate("put", "a", 1)
+    cluster[0].quorate("chain", "resize", 1)
+    until("one member is left", lambda: all(len(members(node)) == 1 for node in cluster))
+    wiped = cluster[members(cluster[0])[0] - 1]
+    other = next(node for node in cluster if node is not wiped)
+    wiped.kill()
+    shutil.rmtree(wiped.data)
+    if not has_configuration:
+        until("it is registered again", lambda: wiped.join() is None, despite=(RefusedError,))
+    for _ in range(3):
+        wiped.start()
+        until("it votes", lambda: other.do("GET /v1/status?max_age=0").json()["system_answered"] == [1, 2, 3], 30)
+        assert wiped.request("GET /v1/kv/a", timeout=2).status != 404
+        wiped.kill()
+
+
 def test_a_removed_node_misleads_nobody_about_the_others(binary, folder):
     first, second, _, last = settled(Cluster(binary, folder, 4))
     first.quorate("chain", "resize", 3)
