@@ -1,5 +1,6 @@
 """TLS between real nodes: with the cluster's own CA and its tickets, and with an operator's certificates."""
 
+import itertools
 import json
 import re
 import secrets
@@ -12,7 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
 import pytest
-from rig import HOST, Authority, Cluster, attempt, run, until
+from rig import HOST, Authority, Cluster, Network, attempt, run, until
+from rig.network import towards
 from rig.pki import P256, RSA
 
 from .peer_port import ask, certificate, without_certificate
@@ -175,6 +177,24 @@ def test_a_change_of_the_ca_fails_no_write_among_hundreds_of_links(binary, folde
         cluster[0].insist("put", key, 0)
     with writing(cluster, keys):
         cluster[1].quorate("node", "ca", "rotate")
+
+
+@pytest.mark.root
+def test_a_request_is_forwarded_on_the_old_connection_while_the_one_with_new_settings_is_dialed(binary, folder):
+    settings, modes = own_ca(), itertools.cycle(["prefer", "require"])
+    with Network() as network:
+        one, two, _ = cluster = Cluster(binary, folder, name=CLUSTER, network=network)
+        found(cluster, settings)
+        one.insist("keyspace", "create", "far", "--prefix", "far/", "--replication", "local", "--on", 1)
+
+        def is_answered_without_a_new_connection():
+            for _ in range(6):  # each gateway thread opens its connection
+                two.insist("put", "far/key", 0)
+            with network.filtering(towards([1], [0]), "tcp flags == syn drop"):
+                reconfigure(two, f'{settings}mode = "{next(modes)}"')
+                return two.request("GET /v1/kv/far/key", timeout=2).status == 200
+
+        until("a request comes before the dial is given up", is_answered_without_a_new_connection, 30)
 
 
 class TestTickets:

@@ -6,6 +6,9 @@
 //! A connection ends when its route is bypassed, and its requests are sent again on the new one. Requests that cannot be sent again are better
 //! off waiting a moment, since TCP may still bring their answers. They have a connection of their own, so that no others wait with them.
 //!
+//! When the TLS settings change, a connection serves until the dial of its successor has ended, as a link does. All nodes shake hands at
+//! that moment, so the dial may take seconds.
+//!
 //! Rejected: the dialer of `quorate-http-client`. It opens a socket for gRPC by address, while only the [`Exchange`] can greet and verify a
 //! node on its port for nodes. And its channels do not hand back a request that they never sent.
 
@@ -14,13 +17,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, FutureExt as _, Shared};
 use hyper::client::conn::http2::SendRequest;
 use hyper_util::rt::TokioIo;
 use quorate_model::NodeId;
 use quorate_node::keyspace::Message;
 use quorate_protocols::mesh::Route;
-use quorate_runtime::net::{Exchange, Tls};
+use quorate_runtime::net::Exchange;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -30,8 +32,8 @@ use crate::cluster::SILENT_AFTER;
 use crate::limits::http2::client_of_nodes;
 use crate::lock;
 
-/// For how long after a dial began requests wait for it. With TLS they wait for the whole dial, since each renewal of a certificate replaces
-/// the connections to healthy nodes.
+/// For how long after a dial began requests wait for it. With TLS they wait for the whole dial, since a healthy node may have many
+/// handshakes to do first.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 /// How long a dial may take. It has two round trips, and three with TLS.
 pub(crate) const DIAL_MAX: Duration = Duration::from_secs(3);
@@ -65,26 +67,28 @@ impl Connection {
 
 /// A connection from the moment at which it is dialed.
 struct Dial {
-    /// `None` if the dial failed.
-    connection: Shared<BoxFuture<'static, Option<Connection>>>,
+    /// `None` until the first dial has succeeded. The channel closes when a dial fails.
+    connection: watch::Receiver<Option<Connection>>,
     route: Route,
     wait_until: Instant,
-    /// Tells whether the TLS settings have changed since the dial began.
-    settings: watch::Receiver<Option<Arc<Tls>>>,
 }
 
 impl Connections {
     /// The connection to a node; `None` if there is none soon. Dials if need be.
     pub async fn to(&self, node: NodeId, traffic: Traffic, exchange: &Exchange<Message>) -> Option<Connection> {
-        let (connection, wait_until) = {
+        let (mut connection, wait_until) = {
             let (route, mut dials) = (exchange.use_route(node), lock(&self.dials));
             let key = (node, traffic);
             if !dials.get(&key).is_some_and(|dial| dial.route == route && dial.is_usable()) {
                 dials.insert(key, Dial::begin(node, traffic, route, exchange.clone()));
             }
-            (dials[&key].connection.clone(), dials[&key].wait_until)
+            let dial = &dials[&key];
+            if let Some(open) = &*dial.connection.borrow() {
+                return Some(open.clone());
+            }
+            (dial.connection.clone(), dial.wait_until)
         };
-        timeout_at(wait_until, connection).await.ok().flatten()
+        timeout_at(wait_until, connection.wait_for(Option::is_some)).await.ok()?.ok()?.clone()
     }
 
     /// Whether a connection to a node is open, or its dial still runs.
@@ -96,36 +100,49 @@ impl Connections {
 
 impl Dial {
     fn begin(node: NodeId, traffic: Traffic, route: Route, exchange: Exchange<Message>) -> Self {
-        let settings = exchange.security().changes();
+        let mut settings = exchange.security().changes();
         let wait = if settings.borrow().is_some() { DIAL_MAX } else { WAIT_MAX };
-        let dialing = async move {
-            let stream = tokio::select! {
-                dialed = timeout(DIAL_MAX, exchange.dial(node)) => dialed.ok()?.ok()?,
-                () = exchange.until_bypassed(node, route) => return None,
-            };
-            let stream = exchange.metered(node, stream);
-            let is_severed = Arc::new(AtomicBool::new(false));
-            let severs = Arc::clone(&is_severed);
-            let bypassed = async move {
-                exchange.until_bypassed(node, route).await;
-                if traffic == Traffic::Unrepeatable {
-                    sleep(SILENT_AFTER).await;
-                    exchange.until_bypassed(node, route).await;
+        let (newest, connection) = watch::channel(None);
+        tokio::spawn(async move {
+            while let Some(opened) = open(node, traffic, route, exchange.clone()).await {
+                newest.send_replace(Some(opened.clone()));
+                tokio::select! {
+                    Ok(()) = settings.changed() => {}
+                    () = newest.closed() => return,
                 }
-                severs.store(true, Ordering::Relaxed);
-            };
-            let stream = TokioIo::new(Severable::new(stream, bypassed));
-            let (sender, driver) = client_of_nodes().handshake(stream).await.ok()?;
-            tokio::spawn(driver);
-            Some(Connection { sender, is_severed })
-        };
-        let connection = dialing.boxed().shared();
-        tokio::spawn(connection.clone().map(drop));
-        Self { connection, route, wait_until: Instant::now() + wait, settings }
+                if opened.sender.is_closed() {
+                    return; // the next request dials, if one comes
+                }
+            }
+        });
+        Self { connection, route, wait_until: Instant::now() + wait }
     }
 
     fn is_usable(&self) -> bool {
-        let is_open = |dialed: &Option<Connection>| dialed.as_ref().is_some_and(|it| !it.sender.is_closed());
-        self.connection.peek().is_none_or(is_open) && matches!(self.settings.has_changed(), Ok(false))
+        let has_failed = self.connection.has_changed().is_err();
+        !has_failed && self.connection.borrow().as_ref().is_none_or(|it| !it.sender.is_closed())
     }
+}
+
+/// Dials with the present TLS settings.
+async fn open(node: NodeId, traffic: Traffic, route: Route, exchange: Exchange<Message>) -> Option<Connection> {
+    let stream = tokio::select! {
+        dialed = timeout(DIAL_MAX, exchange.dial(node)) => dialed.ok()?.ok()?,
+        () = exchange.until_bypassed(node, route) => return None,
+    };
+    let stream = exchange.metered(node, stream);
+    let is_severed = Arc::new(AtomicBool::new(false));
+    let severs = Arc::clone(&is_severed);
+    let bypassed = async move {
+        exchange.until_bypassed(node, route).await;
+        if traffic == Traffic::Unrepeatable {
+            sleep(SILENT_AFTER).await;
+            exchange.until_bypassed(node, route).await;
+        }
+        severs.store(true, Ordering::Relaxed);
+    };
+    let stream = TokioIo::new(Severable::new(stream, bypassed));
+    let (sender, driver) = client_of_nodes().handshake(stream).await.ok()?;
+    tokio::spawn(driver);
+    Some(Connection { sender, is_severed })
 }
