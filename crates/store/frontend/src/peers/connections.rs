@@ -6,8 +6,8 @@
 //! A connection ends when its route is bypassed, and its requests are sent again on the new one. Requests that cannot be sent again are better
 //! off waiting a moment, since TCP may still bring their answers. They have a connection of their own, so that no others wait with them.
 //!
-//! When the TLS settings change, a connection serves until the dial of its successor has ended, as a link does. All nodes shake hands at
-//! that moment, so the dial may take seconds.
+//! When the TLS settings change, a connection serves until the dial of its successor has ended. All nodes shake hands at that
+//! moment, so the dial may take seconds.
 //!
 //! Rejected: the dialer of `quorate-http-client`. It opens a socket for gRPC by address, while only the [`Exchange`] can greet and verify a
 //! node on its port for nodes. And its channels do not hand back a request that they never sent.
@@ -67,28 +67,42 @@ impl Connection {
 
 /// A connection from the moment at which it is dialed.
 struct Dial {
-    /// `None` until the first dial has succeeded. The channel closes when a dial fails.
-    connection: watch::Receiver<Option<Connection>>,
+    /// The channel closes when no further dial will follow. Then the connection gets no new requests.
+    progress: watch::Receiver<Progress>,
     route: Route,
-    wait_until: Instant,
+}
+
+/// How far the dials of a connection and its successors are.
+struct Progress {
+    /// The result of the last dial that has ended.
+    newest: Option<Connection>,
+    /// While a dial runs: until when requests wait for it.
+    wait_until: Option<Instant>,
+}
+
+impl Progress {
+    fn open_connection(&self) -> Option<&Connection> {
+        self.newest.as_ref().filter(|connection| !connection.sender.is_closed())
+    }
 }
 
 impl Connections {
     /// The connection to a node; `None` if there is none soon. Dials if need be.
     pub async fn to(&self, node: NodeId, traffic: Traffic, exchange: &Exchange<Message>) -> Option<Connection> {
-        let (mut connection, wait_until) = {
+        let (mut progress, wait_until) = {
             let (route, mut dials) = (exchange.use_route(node), lock(&self.dials));
             let key = (node, traffic);
             if !dials.get(&key).is_some_and(|dial| dial.route == route && dial.is_usable()) {
                 dials.insert(key, Dial::begin(node, traffic, route, exchange.clone()));
             }
-            let dial = &dials[&key];
-            if let Some(open) = &*dial.connection.borrow() {
+            let now = dials[&key].progress.borrow();
+            if let Some(open) = now.open_connection() {
                 return Some(open.clone());
             }
-            (dial.connection.clone(), dial.wait_until)
+            (dials[&key].progress.clone(), now.wait_until?)
         };
-        timeout_at(wait_until, connection.wait_for(Option::is_some)).await.ok()?.ok()?.clone()
+        let dialed = timeout_at(wait_until, progress.wait_for(|now| now.wait_until.is_none())).await;
+        dialed.ok()?.ok()?.newest.clone()
     }
 
     /// Whether a connection to a node is open, or its dial still runs.
@@ -102,25 +116,28 @@ impl Dial {
     fn begin(node: NodeId, traffic: Traffic, route: Route, exchange: Exchange<Message>) -> Self {
         let mut settings = exchange.security().changes();
         let wait = if settings.borrow().is_some() { DIAL_MAX } else { WAIT_MAX };
-        let (newest, connection) = watch::channel(None);
+        let (sender, progress) = watch::channel(Progress { newest: None, wait_until: Some(Instant::now() + wait) });
         tokio::spawn(async move {
             while let Some(opened) = open(node, traffic, route, exchange.clone()).await {
-                newest.send_replace(Some(opened.clone()));
+                sender.send_replace(Progress { newest: Some(opened), wait_until: None });
                 tokio::select! {
                     Ok(()) = settings.changed() => {}
-                    () = newest.closed() => return,
+                    () = sender.closed() => return,
                 }
-                if opened.sender.is_closed() {
+                let is_open = sender.borrow().open_connection().is_some();
+                if !is_open || exchange.use_route(node) != route {
                     return; // the next request dials, if one comes
                 }
+                sender.send_modify(|now| now.wait_until = Some(Instant::now() + DIAL_MAX));
             }
         });
-        Self { connection, route, wait_until: Instant::now() + wait }
+        Self { progress, route }
     }
 
     fn is_usable(&self) -> bool {
-        let has_failed = self.connection.has_changed().is_err();
-        !has_failed && self.connection.borrow().as_ref().is_none_or(|it| !it.sender.is_closed())
+        let has_ended = self.progress.has_changed().is_err();
+        let now = self.progress.borrow();
+        !has_ended && (now.wait_until.is_some() || now.open_connection().is_some())
     }
 }
 
