@@ -234,6 +234,24 @@ def test_the_only_member_of_a_chain_never_passes_its_emptied_folder_for_the_data
         wiped.kill()
 
 
+def test_the_only_member_of_a_chain_serves_again_when_its_files_are_put_back(binary, folder):
+    _, _, only = cluster = Cluster(binary, folder, settings="chain = [3]")
+    for node in cluster:
+        node.found()
+    only.insist("put", "a", 1)
+    only.kill()
+    for name in ("log", "store"):
+        (only.data / name).rename(folder / name)
+    only.start()
+    only.says("serves clients on")
+    only.kill()
+    for name in ("log", "store"):
+        shutil.rmtree(only.data / name)
+        (folder / name).rename(only.data / name)
+    only.start()
+    assert only.insist("get", "a", "--print-value-only") == "1"
+
+
 def test_a_removed_node_misleads_nobody_about_the_others(binary, folder):
     first, second, _, last = settled(Cluster(binary, folder, 4))
     first.quorate("chain", "resize", 3)

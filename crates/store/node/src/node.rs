@@ -8,7 +8,6 @@ use futures_util::future::LocalBoxFuture;
 use quorate_control::cluster::SYSTEM_KEYSPACE;
 use quorate_control::swami::{self, Replication};
 use quorate_model::{NodeId, Pid};
-use quorate_protocols::chain::Configuration;
 use quorate_protocols::paxos::log;
 use quorate_runtime::host::{Host, HostError, panic_text};
 use quorate_runtime::net::{Exchange, Levels, NetMetrics, Security};
@@ -17,13 +16,13 @@ use quorate_storage::Store;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
-use crate::bootstrap::{Agreement, Bootstrap, FirstMembers, known_cluster};
+use crate::bootstrap::{Agreement, Bootstrap, FirstMembers, LogStart, known_cluster};
 use crate::config::Config;
 use crate::folder;
 use crate::keyspace::{
-    AdapterOptions, CONFIGURATION_PREFIX_LEN, Directory, Founding, Keyspace, KeyspaceRequest, KeyspaceSide, Kv,
-    LogAdapter, LoopMetrics, Message, OrderedBy, REQUESTS_LEN_MAX, Role, STORE_RUNS_HELP, Schedule, TickTimer,
-    chain_processes, consensus_processes, host_config, start_new_epoch, system_processes, until_stopped,
+    AdapterOptions, Directory, Founding, Keyspace, KeyspaceRequest, KeyspaceSide, Kv, LogAdapter, LoopMetrics, Message,
+    OrderedBy, REQUESTS_LEN_MAX, Role, STORE_RUNS_HELP, Schedule, TickTimer, chain_processes, consensus_processes,
+    host_config, start_new_epoch, system_processes, until_stopped,
 };
 use crate::memory::MemoryBudget;
 use crate::metrics::Metrics;
@@ -95,7 +94,7 @@ impl Node {
         if !has_log {
             bootstrap.check(&config, false)?;
         }
-        bootstrap.record_loss(&config.data)?;
+        bootstrap.record_loss(&config.data, has_log)?;
         let agreement = Agreement::open(&config, bootstrap)?;
         if bootstrap.knows_promises() {
             first.write(&config.data)?; // before other nodes learn of them
@@ -146,7 +145,7 @@ impl Node {
                 (OrderedBy::Consensus, consensus_processes(&config, 0, voters, bootstrap.knows_promises(), kv)?)
             }
             None => {
-                let members = first_chain(&config, bootstrap);
+                let members = first_chain(&config, bootstrap)?;
                 (OrderedBy::Chain, chain_processes(me, 0, &members, Some(swami::LEASE.term), kv))
             }
         };
@@ -197,11 +196,8 @@ impl Node {
         if remembers {
             first.write(&config.data)?; // the node has recovered what it had lost
         }
-        // Without the mark of the loss, the next start would take a voter that has yet to recall its promises for a new one, and a founder
-        // that has yet to leave the chain for a member.
-        let needs_mark = voter.is_some_and(|voter| !voter.remembers())
-            || in_chain.is_some_and(|member| has_yet_to_leave(&config, member.configuration()));
-        bootstrap.record(&config.data, remembers && !needs_mark)?;
+        // Without the mark of the loss, the next start would take a voter that has yet to recall its promises for a new one.
+        bootstrap.record(&config.data, remembers && voter.is_none_or(log::Node::remembers))?;
         if let Some(torn) = &recovered.torn {
             let (bytes, file, offset) = (torn.bytes, &torn.file, torn.offset);
             tracing::warn!(
@@ -291,19 +287,17 @@ fn founding(config: &Config, first: &FirstMembers, bootstrap: Bootstrap, agreeme
     }
 }
 
-/// The members of the chain as the node sees them before it receives a configuration. A node whose folder was lost does not count itself,
-/// because it has nothing of their data. If it founded the chain alone, the other nodes stand in, since a chain is never without members.
-fn first_chain(config: &Config, bootstrap: Bootstrap) -> Vec<NodeId> {
+/// The members of the chain as the node sees them before it receives a configuration. A node whose log was lost does not count itself,
+/// because it has nothing of their data. That holds as long as it has the new log, whereas the mark of [`Bootstrap`] goes when the node
+/// knows its promises again. Earlier releases left only that mark.
+fn first_chain(config: &Config, bootstrap: Bootstrap) -> anyhow::Result<Vec<NodeId>> {
+    let log = config.data.join("log");
+    let follows_loss = LogStart::follows_loss(&log).with_context(|| format!("cannot read {}", log.display()))?;
     let mut others = config.chain();
     others.retain(|node| *node != config.node_id());
-    if others.is_empty() {
-        others.extend(config.others().map(|member| NodeId(member.id)));
+    if follows_loss && others.is_empty() {
+        others.extend(config.others().map(|member| NodeId(member.id))); // a chain is never without members
     }
-    if bootstrap == Bootstrap::LostDisk && !others.is_empty() { others } else { config.chain() }
-}
-
-/// Whether only [`first_chain`] keeps this founder out of the chain: its log has no later configuration.
-fn has_yet_to_leave(config: &Config, known: &Configuration) -> bool {
-    let me = config.node_id();
-    known.prefix_len() == CONFIGURATION_PREFIX_LEN && config.chain().contains(&me) && !known.is_member(me)
+    let is_lost = follows_loss || bootstrap == Bootstrap::LostDisk;
+    Ok(if is_lost && !others.is_empty() { others } else { config.chain() })
 }

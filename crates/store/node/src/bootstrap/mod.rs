@@ -24,6 +24,7 @@ mod acquaintances;
 mod agreement;
 mod first_members;
 pub mod known_cluster;
+mod log_start;
 mod lone_founder;
 mod offering;
 
@@ -39,6 +40,7 @@ use tokio::time::timeout;
 
 pub use agreement::Agreement;
 pub use first_members::FirstMembers;
+pub(crate) use log_start::{LogStart, first_voters};
 pub use lone_founder::listen_before_founding;
 pub use offering::Offering;
 
@@ -96,12 +98,21 @@ impl Bootstrap {
         self != Self::LostDisk
     }
 
-    /// Records that the node's log is lost, before the node starts a new one.
+    /// Records that the node's log is lost, before the node starts a new one. That one gets a record of the loss, too.
     ///
     /// # Errors
     /// When the folder cannot be written.
-    pub fn record_loss(self, data: &Path) -> anyhow::Result<()> {
-        if self == Self::LostDisk { set_mark(data, BEGUN, LOST) } else { Ok(()) }
+    pub fn record_loss(self, data: &Path, has_log: bool) -> anyhow::Result<()> {
+        if self != Self::LostDisk {
+            return Ok(());
+        }
+        set_mark(data, BEGUN, LOST)?;
+        if !has_log {
+            let log = data.join("log");
+            let start = LogStart::read_or_draw(&log).with_context(|| cannot_write(&log))?;
+            start.after_a_loss(&log).with_context(|| cannot_write(&log))?;
+        }
+        Ok(())
     }
 
     /// Records for later starts that the node has started, or that it `remembers` its promises again.

@@ -42,8 +42,8 @@ pub use registers::{RegisterAdapter, RegisterAnswer, RegisterLoopRequest, Regist
 pub use reply_to::ReplyTo;
 pub use signals::{InUse, Signals, Usage};
 pub use start::{
-    CONFIGURATION_PREFIX_LEN, Processes, chain_processes, consensus_processes, host_config, register_processes,
-    start_new_epoch, system_processes, until_stopped,
+    Processes, chain_processes, consensus_processes, host_config, register_processes, start_new_epoch,
+    system_processes, until_stopped,
 };
 pub use tick_timer::TickTimer;
 

@@ -18,7 +18,7 @@ use super::{Kv, Role};
 use crate::config::Config;
 
 /// How many configuration events come before the first configuration of a chain.
-pub const CONFIGURATION_PREFIX_LEN: u64 = 1;
+const CONFIGURATION_PREFIX_LEN: u64 = 1;
 /// The shortest time that a member of the `_system` log waits for its leader before it tries to lead.
 const LEADER_PATIENCE: Duration = Duration::from_millis(150);
 /// How many applied commands a member of the `_system` log keeps. A copy of its state is cheap, and it gets no share of the memory budget.

@@ -25,7 +25,6 @@ use quorate_model::hash::Shard;
 use tokio::sync::{Notify, watch};
 
 use crate::keyspace::{Directory, Keyspace, LoopMetrics, Registers, Usage};
-pub(crate) use instance::LogStart;
 pub use reshard::Shards;
 pub use supervisor::KeyspaceSupervisor;
 

@@ -9,8 +9,8 @@ use quorate_kv::{EventKind, HistoryEntry, KeyValue, Revision};
 
 use super::keyspace::Salvage;
 use super::new_store::{Bump, NewStore};
+use crate::bootstrap::LogStart;
 use crate::keyspace::Kv;
-use crate::mounts::LogStart;
 
 /// The name of the internal keyspace that has the decisions.
 pub const KEYSPACE: &str = "@decisions";

@@ -17,8 +17,8 @@ use serde::Serialize;
 use super::decisions::renew_identity;
 use super::folder::copy_store;
 use super::log::{self as logs, Replayed};
+use crate::bootstrap::LogStart;
 use crate::keyspace::{Kv, Processes, Role, chain_processes, register_processes};
-use crate::mounts::LogStart;
 
 /// Evaluates `$body` for the node of a [`Member`]. Both kinds have methods of the same names, and no common trait.
 macro_rules! either {

@@ -25,10 +25,10 @@ use super::keyspace::Salvage;
 use super::new_store::{Bump, Largest, NewStore, check_key};
 use super::replacement::{DraftFolder, check_empty, finish_replacement, sync_name};
 use super::{complete, decisions, system_of};
+use crate::bootstrap::LogStart;
 use crate::config::settings::in_force;
 use crate::config::{Config, DefaultKeyspace, REQUEST_BYTES_MAX, TXN_OPS_MAX};
 use crate::keyspace::Role;
-use crate::mounts::LogStart;
 use crate::snapshot;
 
 /// What a new data folder holds.

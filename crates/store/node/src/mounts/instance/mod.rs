@@ -5,7 +5,6 @@
 //! that follows a replica.
 
 mod gossip;
-mod log_start;
 mod registers;
 mod stored;
 
@@ -28,8 +27,8 @@ use quorate_storage::{Store, StoreError};
 use quorate_timing::Backoff;
 use tokio::sync::{mpsc, watch};
 
-pub use self::log_start::LogStart;
 use super::{KnownCluster, LocalBackend, Mount};
+use crate::bootstrap::LogStart;
 use crate::config::Config;
 use crate::keyspace::{Directory, Keyspace, LoopMetrics, Message, MoveReporter, Role, Schedule, TickTimer};
 use crate::keyspace::{Processes, host_config, until_stopped};

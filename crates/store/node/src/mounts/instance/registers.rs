@@ -14,7 +14,8 @@ use quorate_runtime::net::LinkChange;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc};
 
-use super::{KeyspaceInstance, LogStart, Opened};
+use super::{KeyspaceInstance, Opened};
+use crate::bootstrap::LogStart;
 use crate::keyspace::{REQUESTS_LEN_MAX, register_processes, start_new_epoch};
 use crate::keyspace::{RegisterAdapter, RegisterLoopRequest, Registers, TickTimer};
 use crate::mounts::LocalBackend;

@@ -6,8 +6,8 @@ use quorate_control::swami::{LEASE, Replication};
 use quorate_model::NodeId;
 use quorate_storage::Store;
 
-use super::log_start::first_voters;
-use super::{KeyspaceInstance, LogStart, Opened};
+use super::{KeyspaceInstance, Opened};
+use crate::bootstrap::{LogStart, first_voters};
 use crate::keyspace::{
     AdapterOptions, Keyspace, KeyspaceRequest, KeyspaceSide, Kv, LogAdapter, OrderedBy, REQUESTS_LEN_MAX,
     SecondaryKeyspace, TickTimer, chain_processes, consensus_processes, start_new_epoch,

@@ -30,6 +30,11 @@ impl LogStart {
         Self::parse(&text).ok_or_else(|| damaged(NAME))
     }
 
+    /// Whether the folder has a record, and that says that an earlier log was lost.
+    pub fn follows_loss(folder: &Path) -> io::Result<bool> {
+        Ok(folder.join(NAME).try_exists()? && Self::read_or_draw(folder)?.is_after_loss)
+    }
+
     /// Records that the node had started before, with a log that it lost.
     pub fn after_a_loss(self, folder: &Path) -> io::Result<Self> {
         Self { is_after_loss: true, ..self }.write(folder)
@@ -58,7 +63,7 @@ impl LogStart {
 
 /// The members with which a log by consensus starts on this node: those that its folder lists. If there is no list, writes `now` and
 /// returns it. Later members are in the log itself. They must not be taken for the members that decided the earlier entries.
-pub(super) fn first_voters(folder: &Path, now: Vec<NodeId>) -> io::Result<Vec<NodeId>> {
+pub fn first_voters(folder: &Path, now: Vec<NodeId>) -> io::Result<Vec<NodeId>> {
     let now: Vec<_> = now.iter().map(|node| node.0.to_string()).collect();
     let text = read_or_write(folder, VOTERS, &now.join(" "))?;
     let nodes = text.split_whitespace().map(|node| node.parse().map(NodeId));
