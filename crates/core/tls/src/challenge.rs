@@ -7,14 +7,14 @@
 
 use std::sync::Arc;
 
-use rcgen::{CertificateParams, CustomExtension, KeyPair};
+use rcgen::{CertificateParams, CustomExtension};
 use rustls::ServerConfig;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use crate::issue::cannot_issue;
 use crate::policy::provider;
-use crate::{Error, Policy};
+use crate::{Error, Key, Policy};
 
 /// The name of the challenge in ALPN.
 pub(crate) const ACME_TLS: &[u8] = b"acme-tls/1";
@@ -32,7 +32,7 @@ impl Proof {
         let digest = ring::digest::digest(&ring::digest::SHA256, key_authorization.as_bytes());
         let mut parameters = CertificateParams::new([domain.to_owned()]).map_err(cannot_issue)?;
         parameters.custom_extensions.push(CustomExtension::new_acme_identifier(digest.as_ref()));
-        let key = KeyPair::generate().map_err(cannot_issue)?;
+        let Key(key) = Key::generate()?;
         let certificate = parameters.self_signed(&key).map_err(cannot_issue)?;
         let key = PrivatePkcs8KeyDer::from(key.serialize_der());
         let key = provider().key_provider.load_private_key(key.into()).map_err(cannot_issue)?;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PublicKeyData as _, SanType, SubjectPublicKeyInfo,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData as _, SanType, SubjectPublicKeyInfo,
 };
 use ring::rand::{SecureRandom as _, SystemRandom};
 use time::OffsetDateTime;
@@ -18,7 +18,7 @@ const VALIDITY_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// A private key. `Debug` does not show it.
 #[derive(Debug)]
-pub struct Key(KeyPair);
+pub struct Key(pub(crate) KeyPair);
 
 impl Key {
     /// A new key.
@@ -26,7 +26,8 @@ impl Key {
     /// # Errors
     /// When the system gives no random numbers.
     pub fn generate() -> Result<Self, Error> {
-        KeyPair::generate().map(Self).map_err(cannot_issue)
+        // rcgen's default is P-384, with which ring needs ten times as long for a handshake.
+        KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map(Self).map_err(cannot_issue)
     }
 
     /// Reads what [`Key::pem`] returned.
@@ -157,4 +158,16 @@ impl Authority {
 
 pub(crate) fn cannot_issue(cause: impl std::fmt::Display) -> Error {
     Error::Invalid(format!("cannot make a certificate: {cause}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_key_is_on_p256_and_one_of_an_earlier_release_stays_on_p384() {
+        assert_eq!(Key::generate().unwrap().0.algorithm(), &PKCS_ECDSA_P256_SHA256);
+        let earlier = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).unwrap();
+        assert_eq!(Key::from_pem(&earlier.serialize_pem()).unwrap().0.algorithm(), earlier.algorithm());
+    }
 }
