@@ -257,7 +257,9 @@ pub(super) async fn verdict(remote: &Remote, patience: Duration, lists: &[(&Stri
     // An endpoint may be another address of a node than the registered one.
     let answered: Vec<_> = lists.iter().map(|(_, list)| *list).collect();
     let (chains, names) = tokio::join!(completed(remote, list, status, &answered), KeyspaceNames::ask(remote));
+    let is_lost = |number| chains.chains.iter().any(|it| Some(it.keyspace) == number && it.has_lost_all_copies());
     let of_losses = match &chains.can_lose {
+        Some(it) if is_lost(it.keyspace) => None, // it is too late for more copies
         Some(it) => can_lose::warning(it, |number| names.of(number)),
         None if is_of_outsider(list) => Some(
             "this node is not among the nodes of its cluster, so ask another one what the cluster can lose".to_owned(),
@@ -386,6 +388,10 @@ fn remarks(member: &MemberReport) -> Vec<&str> {
 /// Why writes to the chain wait, if they do so until a node returns or an operator acts.
 fn why_writes_wait(chain: &ChainReport) -> Option<&'static str> {
     match chain.condition {
+        Condition::Held if chain.has_lost_all_copies() => Some(
+            "No member has the data any more, so nothing is served. Stop a member and put its data folder back, or restore a backup with \
+             `quorate snapshot restore`",
+        ),
         Condition::Held => {
             Some("The chain is short, and writes wait: a member has lost its data. They go on when it has joined again")
         }

@@ -209,6 +209,13 @@ impl ChainReport {
         self.members.iter().filter(|member| member.place != "joiner")
     }
 
+    /// Whether all members have started anew with empty folders. They stay outside the chain then, and nothing takes them back.
+    #[must_use]
+    pub fn has_lost_all_copies(&self) -> bool {
+        let is_empty = |own: &OwnRow| own.acts_on > 0 && own.standing == "none" && own.last == 0;
+        self.admitted().all(|member| member.own.as_ref().is_some_and(is_empty))
+    }
+
     fn judge(&mut self, presumed: &BTreeSet<u32>, picture: &PictureRows) {
         let count = self.admitted().count() as u32;
         let is_there = |member: &&MemberReport| member.own.is_some() || presumed.contains(&member.node);
@@ -216,7 +223,7 @@ impl ChainReport {
         let working_count =
             self.admitted().filter(is_there).filter(|member| !picture.halts(member.node)).count() as u32;
         let followers = u32::from(self.is_followed && self.members.last().as_ref().is_some_and(is_there));
-        self.condition = if self.held {
+        self.condition = if self.held || self.has_lost_all_copies() {
             Condition::Held
         } else if working_count < count && working_count < self.least_copies {
             Condition::Waiting
