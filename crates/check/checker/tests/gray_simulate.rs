@@ -238,6 +238,15 @@ fn a_rule_without_which_an_election_is_late_is_found() {
     }
 }
 
+/// In these runs one node of five has thin links, in whose queues its own reports wait.
+#[test]
+fn late_answers_are_enough_to_blame_a_thin_link() {
+    let overlooking = Code { swami: |it| it.breaking(swami::Mutant::OverlooksLateAnswers), ..TODAY };
+    let wait = |code, seed| run_ill(Kind::Chain, 5, THIN, None, code, seed).longest_wait;
+    assert!([12, 181].into_iter().all(|seed| wait(TODAY, seed) <= PAUSE_MAX));
+    assert!([12, 181].into_iter().any(|seed| wait(overlooking, seed) > PAUSE_MAX), "the mutant is found");
+}
+
 #[test]
 fn the_previous_release_refutes_the_claim() {
     let previous = Code { level: Feature::Mesh.level() - 1, ..TODAY };

@@ -205,13 +205,18 @@ impl Link {
     pub fn quality(&self, now: Instant) -> Quality {
         if self.is_doubted() {
             Quality::Doubted
-        } else if self.late_at.is_some_and(|at| now - at < Probation::FIRST) {
+        } else if self.was_late(now) {
             Quality::Lossy
         } else if self.probation.runs(now) {
             Quality::Avoided
         } else {
             Quality::Good
         }
+    }
+
+    /// Whether a recent greeting was answered far too late.
+    pub fn was_late(&self, now: Instant) -> bool {
+        self.late_at.is_some_and(|at| now - at < Probation::FIRST)
     }
 
     /// The quality of the peer's link to `node`, as the peer sees it.

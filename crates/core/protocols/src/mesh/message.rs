@@ -59,6 +59,8 @@ pub struct Reach {
     pub unreached: Vec<NodeId>,
     /// The nodes that run, and to which the direct link has just lost or delayed messages.
     pub strained: Vec<NodeId>,
+    /// The nodes that have lately answered far too late on the direct link, although neither end stood still.
+    pub late: Vec<NodeId>,
     /// The nodes to which messages have gone through a relay for some seconds.
     pub detoured: Vec<NodeId>,
     /// The round trips to the nodes that are some milliseconds away or more.
@@ -73,7 +75,7 @@ pub(super) fn padding(bytes: usize) -> Bytes {
 }
 
 wire_struct!(Greeting { sent, epoch, stall, sync, working, troubled, vouched, padding });
-wire_struct!(Reach { overdue, unreached, strained, detoured, far, working });
+wire_struct!(Reach { overdue, unreached, strained, late, detoured, far, working });
 
 wire_enum! { Quality, "quality of a link",
     0 => Good,

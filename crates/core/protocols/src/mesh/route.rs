@@ -125,6 +125,9 @@ impl Mesh {
             if self.is_strained(link, now) {
                 outlook.reach.strained.push(node);
             }
+            if link.was_late(now) {
+                outlook.reach.late.push(node);
+            }
             if has_lasted(link.way.relayed_since, DETOURED_AFTER) {
                 outlook.reach.detoured.push(node);
             }

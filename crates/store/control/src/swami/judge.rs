@@ -6,6 +6,7 @@
 //! | says that it is stopping | `Stopping` |
 //! | says that its disk is full | `FullDisk` |
 //! | is not reached by a majority, and misses some node itself | `Links` |
+//! | is not reached by a majority, which has seen it answer far too late | `Links` |
 //! | has no route to a node of the chain, and no sound link to most of them | `Links` |
 //! | has waited 200 ms for one sync (a follower 1.5 s), and far longer than the others need | `HangingDisk` |
 //! | has needed far longer for its syncs than the others, for a second and a half | `SlowDisk` |
@@ -13,7 +14,8 @@
 //! | is far from a majority whose nodes are near each other | `Distance` |
 //!
 //! **Why a busy cluster keeps its members.** Disks and distances are compared with the median of the other nodes, so where all are alike none
-//! is in trouble. A node that merely stood still misses no node itself.
+//! is in trouble. A node that merely stood still misses no node itself, and its answers do not count as late. Either sign is enough, since its
+//! own report may be stuck on the bad links.
 //!
 //! **Why the node at fault goes, and not its neighbours.** Messages go around a broken link. So a node that reaches one node of a healthy
 //! majority reaches them all, and a node that misses one misses them all. So a majority bears witness against it, and only a minority
@@ -108,13 +110,20 @@ impl<'a> Case<'a> {
     /// The nodes whose links are at fault. The worst goes first, and a node that has gone is no witness. None, if too few
     /// others would be left that reach each other: then the network is at fault.
     fn cut_off(&self) -> Vec<NodeId> {
-        let unreached = |node: &NodeId| &self.seen[node].report.condition.reach.unreached;
+        let reach = |node: &NodeId| &self.seen[node].report.condition.reach;
+        let unreached = |node: &NodeId| &reach(node).unreached;
+        let counts_late = self.mutant != Some(Mutant::OverlooksLateAnswers);
+        let is_witness = |other: &NodeId, node: &NodeId| {
+            let runs = !unreached(node).is_empty() || (counts_late && reach(other).late.contains(node));
+            runs && unreached(other).contains(node)
+        };
         let majority = (self.wanted_len / 2 + 1).max(2);
         let witnesses_min = if self.mutant == Some(Mutant::BelievesOneWitness) { 1 } else { majority };
         let mut cut_off = Vec::new();
         loop {
-            let suspects = || self.seen.keys().filter(|node| !cut_off.contains(*node) && !unreached(node).is_empty());
-            let witness_count = |node: &NodeId| suspects().filter(|other| unreached(other).contains(node)).count();
+            let suspects = || self.seen.keys().filter(|node| !cut_off.contains(*node));
+            let witnesses: Vec<_> = suspects().filter(|node| !unreached(node).is_empty()).collect();
+            let witness_count = |node: &NodeId| witnesses.iter().filter(|other| is_witness(other, node)).count();
             let is_spare = |node: &NodeId| !self.configuration.is_member(*node);
             let counted = suspects().map(|node| (witness_count(node), unreached(node).len(), is_spare(node), *node));
             let missed = counted.max().filter(|(count, ..)| *count >= witnesses_min).map(|(.., node)| node);

@@ -41,6 +41,8 @@ pub enum Mutant {
     HearsNoWitness,
     /// Blames the links of a node that only one other node misses.
     BelievesOneWitness,
+    /// Blames the links of a node only when its own report has come over them.
+    OverlooksLateAnswers,
     /// Keeps two members that have no route to each other, if the others reach both.
     KeepsBothEnds,
     /// Refuses leases to a member that it has asked to retire, also when all others have fallen silent.

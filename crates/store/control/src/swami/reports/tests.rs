@@ -168,6 +168,21 @@ fn the_node_that_misses_the_others_is_blamed_and_never_its_neighbours() {
 }
 
 #[test]
+fn a_node_that_answers_late_and_is_not_reached_is_blamed_without_its_own_word() {
+    for (late, unreached, blamed) in [
+        (&[&[3][..], &[3], &[]][..], &[&[3][..], &[3], &[]][..], &[3][..]),
+        (&[&[3], &[], &[]], &[&[3], &[3], &[]], &[]), // it may only stand still
+        (&[&[5], &[5], &[5], &[], &[]], &[&[], &[], &[], &[], &[]], &[]), // node 4 relays
+    ] {
+        let found = Scene::new(late.len() as u32).nodes_after(50, |node, report| {
+            missing(unreached)(node, report);
+            report.condition.reach.late = late[node as usize - 1].iter().copied().map(NodeId).collect();
+        });
+        assert_eq!(found, blamed, "{late:?}");
+    }
+}
+
+#[test]
 fn an_end_of_a_broken_route_is_blamed_only_if_most_of_its_links_are_broken_and_those_of_a_majority_are_not() {
     let everyone = &[1, 2, 3, 4, 5][..];
     for (strained, blamed) in [
