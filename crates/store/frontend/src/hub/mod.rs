@@ -188,10 +188,13 @@ impl Hub {
     pub(crate) async fn open(self: &Arc<Self>) -> Result<Subscription, Declined> {
         let keyspace = self.keyspace()?;
         let (views, in_use) = (keyspace.observe(), keyspace.in_use());
-        let view = keyspace.peek().await;
+        let mut view = keyspace.peek().await;
         let is_known = |state: &HubState| state.knows_status && state.is_member;
         if view.is_err() || !is_known(&self.state()) {
             self.update_status().await?; // the node may have just joined or left the keyspace
+        }
+        if view.is_err() && self.is_member() {
+            view = keyspace.peek().await; // it has caught up between the two answers
         }
         let mut state = self.state();
         match view {
