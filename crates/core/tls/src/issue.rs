@@ -166,8 +166,8 @@ mod tests {
 
     #[test]
     fn a_new_key_is_on_p256_and_one_of_an_earlier_release_stays_on_p384() {
-        assert_eq!(Key::generate().unwrap().0.algorithm(), &PKCS_ECDSA_P256_SHA256);
-        let earlier = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).unwrap();
-        assert_eq!(Key::from_pem(&earlier.serialize_pem()).unwrap().0.algorithm(), earlier.algorithm());
+        assert_eq!(Key::generate().expect("a key").0.algorithm(), &PKCS_ECDSA_P256_SHA256);
+        let earlier = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).expect("a key");
+        assert_eq!(Key::from_pem(&earlier.serialize_pem()).expect("it is read").0.algorithm(), earlier.algorithm());
     }
 }

@@ -156,7 +156,11 @@ fn dropping_an_old_snapshot_frees_its_changes_on_another_thread() {
     let snapshot = table.clone();
     table.insert(Bytes::from_static(b"after"), Bytes::from_owner(Freed(freed)));
     table.checkpoint(1, Bytes::new());
-    wait_until_durable(&table, 1);
+    // The durable index is published a moment before the checkpoint counts as written.
+    while table.checkpoints_waiting() > 0 {
+        assert_eq!(table.failure(), None);
+        std::thread::yield_now();
+    }
     table.insert(Bytes::from_static(b"another"), Bytes::new()); // notices that the checkpoint is on disk, and drops its changes
     next(); // the value from after the snapshot; only the snapshot has the other one now
     drop(snapshot);
