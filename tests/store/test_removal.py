@@ -231,7 +231,7 @@ def test_the_only_member_of_a_chain_never_passes_its_emptied_folder_for_the_data
         wiped.start()
         until("it votes", lambda: other.do("GET /v1/status?max_age=0").json()["system_answered"] == [1, 2, 3], 30)
         assert wiped.request("GET /v1/kv/a", timeout=2).status != 404
-        until("the status names the loss", lambda: "restore a backup" in other.quorate("status"))
+        until("the status names the loss", lambda: "No member has the data" in other.quorate("status"))
         assert "chain resize" not in other.quorate("status")
         wiped.kill()
 

@@ -45,7 +45,7 @@ pub struct ChainReport {
     pub wanted: u32,
     /// How many members it keeps at least.
     pub least_copies: u32,
-    /// Whether writes wait because a member has lost its data.
+    /// Whether writes wait until a member that has lost its data is replaced.
     pub held: bool,
     /// Whether the joiner has a whole copy, and follows from afar.
     #[serde(default)]
@@ -74,7 +74,7 @@ pub enum Condition {
     Growing,
     /// Writes wait, because too few members are there and work.
     Waiting,
-    /// Writes wait, because a member has lost its data.
+    /// Writes wait, because a member has lost its data. If all have, reads wait too.
     Held,
 }
 
