@@ -6,22 +6,24 @@
 //! | says that it is stopping | `Stopping` |
 //! | says that its disk is full | `FullDisk` |
 //! | is not reached by a majority, and misses some node itself | `Links` |
-//! | is not reached by a majority, which has seen it answer far too late | `Links` |
 //! | has no route to a node of the chain, and no sound link to most of them | `Links` |
+//! | has lately answered most other nodes far too late | `Links` |
 //! | has waited 200 ms for one sync (a follower 1.5 s), and far longer than the others need | `HangingDisk` |
 //! | has needed far longer for its syncs than the others, for a second and a half | `SlowDisk` |
 //! | is invited as the joiner, and has received nothing for ten seconds | `NoProgress` |
 //! | is far from a majority whose nodes are near each other | `Distance` |
 //!
 //! **Why a busy cluster keeps its members.** Disks and distances are compared with the median of the other nodes, so where all are alike none
-//! is in trouble. A node that merely stood still misses no node itself, and its answers do not count as late. Either sign is enough, since its
-//! own report may be stuck on the bad links.
+//! is in trouble. A node that merely stood still misses no node itself.
 //!
 //! **Why the node at fault goes, and not its neighbours.** Messages go around a broken link. So a node that reaches one node of a healthy
 //! majority reaches them all, and a node that misses one misses them all. So a majority bears witness against it, and only a minority
 //! against a healthy node. The two ends of one broken route prove nothing against each other. But two ill nodes may each reach the majority
 //! and have no relay in common. Then every other node has a broken link to one of them, so one of the two has broken links to a majority,
 //! while a majority has not.
+//!
+//! **Why late answers count although a relay works.** If most links of a node are late, the others likely share their cable. And this needs
+//! no word from the node, whose reports wait in the same queue.
 
 use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
@@ -110,24 +112,17 @@ impl<'a> Case<'a> {
     /// The nodes whose links are at fault. The worst goes first, and a node that has gone is no witness. None, if too few
     /// others would be left that reach each other: then the network is at fault.
     fn cut_off(&self) -> Vec<NodeId> {
-        let reach = |node: &NodeId| &self.seen[node].report.condition.reach;
-        let unreached = |node: &NodeId| &reach(node).unreached;
-        let counts_late = self.mutant != Some(Mutant::OverlooksLateAnswers);
-        let is_witness = |other: &NodeId, node: &NodeId| {
-            let runs = !unreached(node).is_empty() || (counts_late && reach(other).late.contains(node));
-            runs && unreached(other).contains(node)
-        };
+        let unreached = |node: &NodeId| &self.seen[node].report.condition.reach.unreached;
         let majority = (self.wanted_len / 2 + 1).max(2);
         let witnesses_min = if self.mutant == Some(Mutant::BelievesOneWitness) { 1 } else { majority };
         let mut cut_off = Vec::new();
         loop {
-            let suspects = || self.seen.keys().filter(|node| !cut_off.contains(*node));
-            let witnesses: Vec<_> = suspects().filter(|node| !unreached(node).is_empty()).collect();
-            let witness_count = |node: &NodeId| witnesses.iter().filter(|other| is_witness(other, node)).count();
+            let suspects = || self.seen.keys().filter(|node| !cut_off.contains(*node) && !unreached(node).is_empty());
+            let witness_count = |node: &NodeId| suspects().filter(|other| unreached(other).contains(node)).count();
             let is_spare = |node: &NodeId| !self.configuration.is_member(*node);
             let counted = suspects().map(|node| (witness_count(node), unreached(node).len(), is_spare(node), *node));
             let missed = counted.max().filter(|(count, ..)| *count >= witnesses_min).map(|(.., node)| node);
-            match missed.or_else(|| self.worst_end(&cut_off, majority)) {
+            match missed.or_else(|| self.worst_end(&cut_off, majority)).or_else(|| self.latest(&cut_off)) {
                 Some(worst) => cut_off.push(worst),
                 None => {
                     let misses_rest = |node: &&NodeId| witness_count(node) > 0;
@@ -136,6 +131,21 @@ impl<'a> Case<'a> {
                 }
             }
         }
+    }
+
+    /// The node that has answered the most others far too late, if those are two and more than half. A majority of all nodes must have
+    /// fewer such witnesses, or else the network is at fault.
+    fn latest(&self, gone: &[NodeId]) -> Option<NodeId> {
+        let left = || self.seen.iter().filter(|(node, _)| !gone.contains(node));
+        let mut counts = BTreeMap::<NodeId, usize>::new();
+        for node in left().flat_map(|(_, seen)| &seen.report.condition.reach.late) {
+            *counts.entry(*node).or_default() += 1;
+        }
+        let half = (left().count().saturating_sub(1) / 2).max(1);
+        counts.retain(|node, count| *count > half && self.seen.contains_key(node) && !gone.contains(node));
+        let is_minority = 2 * (gone.len() + counts.len()) < self.seen.len();
+        let (worst, _) = counts.into_iter().max_by_key(|(_, count)| *count)?;
+        (is_minority && self.mutant != Some(Mutant::OverlooksLateAnswers)).then_some(worst)
     }
 
     /// Of the nodes that miss a node of the chain and are missed by it, the one with the most broken links, if those are a `majority`.

@@ -41,7 +41,7 @@ pub enum Mutant {
     HearsNoWitness,
     /// Blames the links of a node that only one other node misses.
     BelievesOneWitness,
-    /// Blames the links of a node only when its own report has come over them.
+    /// Blames the links of a node only when no relay is left, and its own report has come over them.
     OverlooksLateAnswers,
     /// Keeps two members that have no route to each other, if the others reach both.
     KeepsBothEnds,

@@ -108,9 +108,10 @@ impl<M: Machine> Node<M> {
 
     /// The host tells the condition of the node, and the swamis hear of it at once.
     pub(super) fn on_condition(&mut self, condition: Condition, cx: &mut Context<'_, Self>) {
-        // Overdue answers and long batches come and go on a busy machine, and the next request tells of them soon enough.
+        // Overdue or late answers and long batches come and go on a busy machine, and the next request tells of them soon enough.
         self.condition.reach.overdue.clone_from(&condition.reach.overdue);
         self.condition.reach.strained.clone_from(&condition.reach.strained);
+        self.condition.reach.late.clone_from(&condition.reach.late);
         self.condition.reach.working.clone_from(&condition.reach.working);
         if self.condition != condition {
             self.condition = condition;

@@ -168,14 +168,16 @@ fn the_node_that_misses_the_others_is_blamed_and_never_its_neighbours() {
 }
 
 #[test]
-fn a_node_that_answers_late_and_is_not_reached_is_blamed_without_its_own_word() {
-    for (late, unreached, blamed) in [
-        (&[&[3][..], &[3], &[]][..], &[&[3][..], &[3], &[]][..], &[3][..]),
-        (&[&[3], &[], &[]], &[&[3], &[3], &[]], &[]), // it may only stand still
-        (&[&[5], &[5], &[5], &[], &[]], &[&[], &[], &[], &[], &[]], &[]), // node 4 relays
+fn late_answers_on_most_links_are_blamed_without_a_word_from_the_node() {
+    for (late, blamed) in [
+        (&[&[3][..], &[3], &[]][..], &[3][..]),
+        (&[&[3], &[], &[1]], &[]),
+        (&[&[5], &[5], &[5], &[], &[]], &[5]), // although node 4 would relay
+        (&[&[5], &[5], &[], &[], &[1, 2]], &[]),
+        (&[&[4, 5], &[4, 5], &[4], &[], &[]], &[4, 5]), // without node 4, two are most
+        (&[&[2, 3], &[1, 3], &[1, 2]], &[]),            // the whole network is at fault
     ] {
         let found = Scene::new(late.len() as u32).nodes_after(50, |node, report| {
-            missing(unreached)(node, report);
             report.condition.reach.late = late[node as usize - 1].iter().copied().map(NodeId).collect();
         });
         assert_eq!(found, blamed, "{late:?}");
