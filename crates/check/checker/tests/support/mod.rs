@@ -4,6 +4,7 @@ pub mod abd;
 pub mod counter;
 pub mod explored;
 pub mod gossip_crowd;
+pub mod gray;
 pub mod large_cluster;
 pub mod replicas;
 pub mod scenario;
