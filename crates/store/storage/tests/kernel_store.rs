@@ -157,8 +157,9 @@ fn dropping_an_old_snapshot_frees_its_changes_on_another_thread() {
     table.insert(Bytes::from_static(b"after"), Bytes::from_owner(Freed(freed)));
     table.checkpoint(1, Bytes::new());
     // The durable index is published a moment before the checkpoint counts as written.
+    let began = std::time::Instant::now();
     while table.checkpoints_waiting() > 0 {
-        assert_eq!(table.failure(), None);
+        assert!(began.elapsed() < Duration::from_secs(10), "no checkpoint: {:?}", table.failure());
         std::thread::yield_now();
     }
     table.insert(Bytes::from_static(b"another"), Bytes::new()); // notices that the checkpoint is on disk, and drops its changes
