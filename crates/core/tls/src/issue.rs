@@ -26,7 +26,7 @@ impl Key {
     /// # Errors
     /// When the system gives no random numbers.
     pub fn generate() -> Result<Self, Error> {
-        // rcgen's default is P-384, with which ring needs ten times as long for a handshake.
+        // rcgen's default is P-384, for which ring has no fast code.
         KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map(Self).map_err(cannot_issue)
     }
 

@@ -122,7 +122,7 @@ impl<'a> Case<'a> {
             let is_spare = |node: &NodeId| !self.configuration.is_member(*node);
             let counted = suspects().map(|node| (witness_count(node), unreached(node).len(), is_spare(node), *node));
             let missed = counted.max().filter(|(count, ..)| *count >= witnesses_min).map(|(.., node)| node);
-            match missed.or_else(|| self.worst_end(&cut_off, majority)).or_else(|| self.latest(&cut_off)) {
+            match missed.or_else(|| self.worst_end(&cut_off, majority)).or_else(|| self.most_often_late(&cut_off)) {
                 Some(worst) => cut_off.push(worst),
                 None => {
                     let misses_rest = |node: &&NodeId| witness_count(node) > 0;
@@ -135,7 +135,7 @@ impl<'a> Case<'a> {
 
     /// The node that has answered the most others far too late, if those are two and more than half. A majority of all nodes must have
     /// fewer such witnesses, or else the network is at fault.
-    fn latest(&self, gone: &[NodeId]) -> Option<NodeId> {
+    fn most_often_late(&self, gone: &[NodeId]) -> Option<NodeId> {
         let left = || self.seen.iter().filter(|(node, _)| !gone.contains(node));
         let mut counts = BTreeMap::<NodeId, usize>::new();
         for node in left().flat_map(|(_, seen)| &seen.report.condition.reach.late) {
