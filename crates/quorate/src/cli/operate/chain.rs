@@ -389,8 +389,9 @@ fn remarks(member: &MemberReport) -> Vec<&str> {
 fn why_writes_wait(chain: &ChainReport) -> Option<&'static str> {
     match chain.condition {
         Condition::Held if chain.has_lost_all_copies() => Some(
-            "No member has the data any more, so nothing is served. Put a member's files of this keyspace back. Otherwise, \
-             `quorate recover` shows what a former member still has, and `quorate snapshot list` which backups there are",
+            "No member has the data any more, so nothing is served. Stop a member, and put back its last files of this keyspace. \
+             Otherwise, `quorate recover --config FILE` shows what a stopped former member still has, and \
+             `quorate snapshot list` which backups there are",
         ),
         Condition::Held => {
             Some("The chain is short, and writes wait: a member has lost its data. They go on when it has joined again")
