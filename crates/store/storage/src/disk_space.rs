@@ -220,8 +220,17 @@ mod tests {
         let table = open();
         assert_eq!((table.stored(), table.count(&[], None), table.get(b"3")), (Some(3), 1, Some(Bytes::new())));
 
-        let discarded = table.blank();
-        drop((discarded.blank(), discarded, table));
+        let part_of_copy = |table: &DiskTable| {
+            let (mut copy, began) = (table.blank(), Instant::now());
+            copy.insert(Bytes::from_static(b"part"), Bytes::from(vec![0; crate::COPY_PART_BYTES]));
+            while copy.checkpoints_waiting() > 0 {
+                assert!(began.elapsed().as_secs() < 60, "{:?}", copy.failure());
+                std::thread::yield_now();
+            }
+            copy
+        };
+        let discarded = part_of_copy(&table);
+        drop((part_of_copy(&discarded), discarded, table));
         FREE_BYTES.store(0, Ordering::Relaxed);
         let mut table = open();
         assert_eq!((generation_count(), table.recovered()), (2, None), "only two copies without a marker are left");

@@ -54,7 +54,7 @@ pub(super) type Marker = (u64, Bytes);
 
 /// A table in the storage engine, and the progress of its checkpoints.
 pub(super) struct StoredTable {
-    /// A blank table on a full disk has none yet. It gets one from its `origin`, where it is the generation with that number.
+    /// A blank table gets one with its first checkpoint: from its `origin`, where it is the generation with that number.
     pub(super) keyspace: OnceLock<Keyspace>,
     origin: (Weak<Generations>, u64),
     /// The number of the last checkpoint that was started.

@@ -5,11 +5,11 @@
 //! marker with its last part, and both become durable together, as in any checkpoint. (3) The copy contains everything that may be written
 //! to the old table meanwhile, because it is a copy of a later state.
 //!
-//! To create or delete a generation is to write. So on a full disk both wait for the next checkpoint, which deletes as soon as there is
-//! a little space. Only a copy that this process has abandoned is deleted at once in any case, since it may have a marker.
+//! To create or delete a generation takes space and a dozen syncs, for which the host must not wait. So the flusher does both before the
+//! next checkpoint, and deletes as soon as there is a little space. Only a copy that this process has abandoned after writing to it is
+//! deleted at once, since it may have a marker.
 
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use fjall::{Database, Keyspace, Readable};
@@ -34,8 +34,12 @@ struct Newest {
     /// The generations that exist: those that are in use, and those that wait for their deletion.
     kept: Vec<(u64, Keyspace)>,
     outdated: Vec<Keyspace>,
-    /// The newest generation, if it was created in this process.
-    created: Option<Arc<StoredTable>>,
+}
+
+impl Newest {
+    fn wants(&self, generation: u64) -> bool {
+        [self.current, self.generation].contains(&generation)
+    }
 }
 
 impl Generations {
@@ -71,26 +75,21 @@ impl Generations {
         let any = keyspace.as_ref().unwrap_or_else(|| &outdated[0]);
         let list = KeyspaceList::new(Path::new(&*flusher.folder), earlier, any);
         let kept = keyspace.iter().map(|keyspace| (generation, keyspace.clone())).collect();
-        let newest = Mutex::new(Newest { generation: newest, current: generation, kept, outdated, created: None });
+        let newest = Mutex::new(Newest { generation: newest, current: generation, kept, outdated });
         Ok((Self { database, list, name: name.to_owned(), newest }, generation, keyspace))
     }
 
-    /// Returns an empty generation beside the generation `current`, and deletes all others. Copying starts only after this deletion is
-    /// durable. Dropping the last handle of a keyspace deletes its files, which takes a while, so the flusher does that.
-    ///
-    /// A generation that nothing was written to is used again. The replay of a log asks for one at each join that the log records, and
-    /// each new one costs several syncs.
+    /// Returns an empty generation beside the generation `current`, and gives up all others. Nothing is written to it before their deletion
+    /// is durable. Dropping the last handle of a keyspace deletes its files, which takes a while, so the flusher does that.
     pub(super) fn blank(
         self: &Arc<Self>,
         current: u64,
         flusher: &Arc<Shared>,
     ) -> Result<(u64, Arc<StoredTable>), fjall::Error> {
         let mut newest = self.newest();
-        let last = newest.generation;
         newest.current = current;
-        let unused = newest.created.take().filter(|table| last != current && table.begun.load(Ordering::Relaxed) == 0);
         for (generation, keyspace) in std::mem::take(&mut newest.kept) {
-            if generation == current || (generation == last && unused.is_some()) {
+            if generation == current {
                 newest.kept.push((generation, keyspace));
             } else if generation < current {
                 newest.outdated.push(keyspace);
@@ -98,44 +97,38 @@ impl Generations {
                 flusher.free_later([delete(&self.database, keyspace)?]);
             }
         }
-        let table = unused.unwrap_or_else(|| {
-            newest.generation += 1;
-            Arc::new(StoredTable::blank(Arc::downgrade(self), newest.generation))
-        });
-        let generation = newest.generation;
-        newest.created = Some(Arc::clone(&table));
-        drop(newest);
-        self.delete_outdated(flusher)?;
-        if flusher.disk_space.has(0) {
-            self.create(generation, &table)?;
-        }
-        Ok((generation, table))
+        newest.generation += 1;
+        Ok((newest.generation, Arc::new(StoredTable::blank(Arc::downgrade(self), newest.generation))))
     }
 
-    /// Deletes the outdated generations, unless the disk is too full even for that.
+    /// Deletes the outdated generations, unless the disk is too full even for that. For the flusher's thread.
     pub(super) fn delete_outdated(&self, flusher: &Shared) -> Result<(), fjall::Error> {
-        let mut newest = self.newest();
-        if !newest.outdated.is_empty() && flusher.disk_space.has_for_deletion() {
-            for keyspace in std::mem::take(&mut newest.outdated) {
-                flusher.free_later([delete(&self.database, keyspace)?]);
-            }
+        if self.newest().outdated.is_empty() || !flusher.disk_space.has_for_deletion() {
+            return Ok(());
         }
-        Ok(())
+        let outdated = std::mem::take(&mut self.newest().outdated);
+        outdated.into_iter().try_for_each(|keyspace| delete(&self.database, keyspace).map(drop))
     }
 
-    /// Gives `table` its keyspace, if it has none. Does nothing for a copy that was abandoned.
+    /// Gives `table` its keyspace, if it has none. Does nothing for a copy that was abandoned. For the flusher's thread.
     pub(super) fn create(&self, generation: u64, table: &StoredTable) -> Result<(), fjall::Error> {
+        if table.keyspace.get().is_some() || !self.newest().wants(generation) {
+            return Ok(());
+        }
+        let keyspace = self.database.keyspace(&keyspace_name(&self.name, generation), partitions::options)?;
+        self.list.sweep();
         let mut newest = self.newest();
-        if [newest.current, newest.generation].contains(&generation) && table.keyspace.get().is_none() {
-            let keyspace = self.database.keyspace(&keyspace_name(&self.name, generation), partitions::options)?;
-            self.list.sweep();
+        if newest.wants(generation) {
             newest.kept.push((generation, table.keyspace.get_or_init(|| keyspace).clone()));
+        } else {
+            newest.outdated.push(keyspace); // it was abandoned meanwhile, and gets no marker
         }
         Ok(())
     }
 
+    /// The host takes this lock too, so the flusher never holds it while it waits for the disk.
     fn newest(&self) -> MutexGuard<'_, Newest> {
-        // The number grows before the keyspace is created, so a panic with the lock leaves a number that is never used again.
+        // A panic with the lock at most forgets some generations, which the next start deletes.
         self.newest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

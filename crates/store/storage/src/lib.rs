@@ -66,7 +66,7 @@ use quorate_model::codec::{DecodeError, Wire};
 use rustix::process::{Resource, getrlimit};
 
 pub use long_values::LONG_VALUES;
-pub use table::DiskTable;
+pub use table::{COPY_PART_BYTES, DiskTable};
 
 use disk_space::{DiskSpace, MergeGate};
 use flusher::{Flusher, Marker, StoredTable};

@@ -21,7 +21,7 @@ use super::{ENTRY_PREFIX, KEY_BYTES_MAX, prefetch};
 const LAYER_COUNT_MAX: usize = 4;
 
 /// The approximate size of the parts in which an incoming copy is written to disk.
-const COPY_PART_BYTES: usize = 16 << 20;
+pub const COPY_PART_BYTES: usize = 16 << 20;
 /// The first entry of a range is searched in all runs, which takes about as long as so many reads of a key.
 const READS_PER_SEEK: u32 = 4;
 

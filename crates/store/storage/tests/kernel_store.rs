@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_kv::Table;
-use quorate_storage::{DiskTable, Store, StoreError, StoreOptions};
+use quorate_storage::{COPY_PART_BYTES, DiskTable, Store, StoreError, StoreOptions};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -272,13 +272,23 @@ fn written_through(table: &DiskTable, index: u64) {
     }
 }
 
+/// Begins a copy, and leaves it when its first part is on disk.
+fn abandon_copy(table: &DiskTable) {
+    let mut copy = table.blank();
+    copy.insert(Bytes::from_static(b"part"), Bytes::from(vec![0; COPY_PART_BYTES]));
+    while copy.checkpoints_waiting() > 0 {
+        assert_eq!(copy.failure(), None);
+        std::thread::yield_now();
+    }
+}
+
 #[test]
 fn a_copy_that_follows_abandoned_ones_outlives_a_restart() {
     for abandoned_count in 1..3 {
         let folder = TempDir::new().expect("a temporary folder");
         for index in 1..4 {
             for _ in 0..abandoned_count {
-                drop(open(&folder).blank());
+                abandon_copy(&open(&folder));
             }
             drop(open(&folder)); // deletes the last of them
             {
@@ -295,20 +305,24 @@ fn a_copy_that_follows_abandoned_ones_outlives_a_restart() {
     }
 }
 
+/// The host begins a copy, and must not wait for syncs.
 #[test]
-fn copies_that_were_never_written_cost_one_generation_together() {
+fn a_copy_makes_and_deletes_no_file_before_it_is_written() {
     let folder = TempDir::new().expect("a temporary folder");
-    let table = open(&folder);
+    let mut table = open(&folder).blank();
+    table.checkpoint(1, Bytes::new());
+    written_through(&table, 1);
     let generations = || {
         let found = std::fs::read_dir(folder.path().join("keyspaces")).expect("the engine has a folder for each");
         found.map(|entry| entry.expect("it is readable").file_name()).collect::<std::collections::BTreeSet<_>>()
     };
+    let before = generations();
     table.blank().insert(Bytes::from_static(b"abandoned"), Bytes::from_static(b"1"));
-    let first = generations();
     for _ in 0..20 {
         assert_eq!(table.blank().count(&[], None), 0);
     }
-    assert_eq!(generations(), first);
+    drop(table); // waits for the store's thread
+    assert_eq!(generations(), before);
 }
 
 #[test]
@@ -325,7 +339,7 @@ fn the_list_of_tables_does_not_grow_with_the_copies_of_the_past() {
     for _ in 0..3 {
         let table = open(&folder);
         assert_eq!((table.stored(), table.count(&[], None)), (Some(60), 1));
-        drop(table.blank());
+        abandon_copy(&table);
     }
     let files = std::fs::read_dir(folder.path().join("keyspaces/0/tables")).expect("the engine has such a list");
     let bytes = files.map(|file| file.and_then(|file| file.metadata()).expect("it is readable").len()).max();
