@@ -116,6 +116,23 @@ fn late_answers_are_enough_to_blame_a_thin_link() {
     assert!([12, 181].into_iter().any(|seed| wait(overlooking, seed) > PAUSE_MAX), "the mutant is found");
 }
 
+/// Each link loses one message in 500, and TCP repeats it after 200 ms. By chance, several links of one node may do so at once.
+#[test]
+fn a_network_that_loses_a_few_packets_everywhere_seldom_costs_a_member() {
+    let loses_member = |code, seed: &u64| {
+        let links = (0..5).flat_map(|from| (0..5).filter(move |to| *to != from).map(move |to| (from, to)));
+        let lossy = |(from, to)| Fault::Link { from, to, flaw: Flaw::Lossy { per_mille: 2 }, lasts: HEALS_AT };
+        let faults = links.map(|link| (Duration::from_secs(2), lossy(link))).collect();
+        let plan = Plan { heals_at: HEALS_AT, faults, ..Plan::calm(5) };
+        let seen = run(Kind::Chain, 5, &[1, 2, 3, 4, 5], plan, code, *seed);
+        assert!(seen.longest_wait <= PAUSE_MAX, "seed {seed}: {seen:?}");
+        seen.lost_healthy
+    };
+    let blaming = Code { mesh: |it| it.breaking(mesh::Mutant::BlamesChance), ..TODAY };
+    let [today, broken] = [TODAY, blaming].map(|code| (0..12).filter(|seed| loses_member(code, seed)).count());
+    assert!(today <= 3 && broken >= 9, "{today} of 12 runs, and {broken} without the rule");
+}
+
 #[test]
 fn the_previous_release_refutes_the_claim() {
     let previous = Code { level: Feature::Mesh.level() - 1, ..TODAY };

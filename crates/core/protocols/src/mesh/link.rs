@@ -26,6 +26,9 @@ const FIRST_OVERDUE_AFTER: Duration = Duration::from_millis(300);
 /// An answer is far too late after this, two round trips and twice the longest stall. TCP repeats a lost packet after 200 ms.
 const LATE_AFTER: Duration = Duration::from_millis(150);
 
+/// So many timely answers in a row show that a late one was chance. A link that loses a quarter of its packets gives them once in 300 tries.
+const TIMELY_LEN: u32 = 10;
+
 /// A greeting without an answer is repeated after this, since it may have been lost with its connection.
 const REPEAT_AFTER: Duration = Duration::from_millis(200);
 
@@ -56,8 +59,8 @@ pub(super) struct Link {
     waits: Peak,
     /// The round trip that is reported. It follows only large changes.
     pub far: Option<Duration>,
-    /// When the last greeting was sent whose answer was far too late.
-    late_at: Option<Instant>,
+    /// When the last greeting was sent whose answer was far too late, and how many answers have come since.
+    late: Option<(Instant, u32)>,
     probation: Probation,
     /// The peer's longest stall, how long its syncs take, and its links that are not good.
     stall: Duration,
@@ -78,6 +81,15 @@ struct Open {
     since: Instant,
     padding_bytes: usize,
     is_overdue: bool,
+}
+
+/// How a greeting was answered.
+pub(super) enum Answered {
+    InTime,
+    /// Far too late.
+    Late {
+        sent: Instant,
+    },
 }
 
 impl Link {
@@ -153,14 +165,14 @@ impl Link {
         open.is_overdue
     }
 
-    /// Notes an answer. Returns when its greeting was sent if it is far too late, although the two nodes stood still for no more than `stall`.
-    pub fn on_answer(&mut self, answer: &Greeting, stall: Duration, now: Instant) -> Option<Instant> {
+    /// Notes an answer, and judges it if it says anything about the link. The two nodes stood still for no more than `stall`.
+    pub fn on_answer(&mut self, answer: &Greeting, stall: Duration, now: Instant) -> Option<Answered> {
         let open = self.open.take_if(|open| (open.first_sent..=now).contains(&answer.sent))?;
         let heard = |age: &Duration| Instant((answer.sent - Instant(0)).saturating_sub(*age).as_nanos() as u64);
         self.vouched = answer.vouched.iter().map(|(node, age)| (*node, heard(age))).collect();
         if self.answered.replace((answer.epoch, now)).is_none_or(|(epoch, _)| epoch != answer.epoch) {
             // The greeting has waited for a process to start and for a connection, which says nothing about the link.
-            (self.late_at, self.probation) = (None, Probation::default());
+            (self.late, self.probation) = (None, Probation::default());
             self.urge(0);
             return None;
         }
@@ -172,13 +184,18 @@ impl Link {
         if self.far.is_none_or(|far| far.abs_diff(round_trip) > far / 4) {
             self.far = Some(round_trip).filter(|round_trip| *round_trip >= FAR_MIN);
         }
-        is_late.then_some(open.since)
+        Some(if is_late { Answered::Late { sent: open.since } } else { Answered::InTime })
     }
 
     /// An answer was far too late. That shows how the link was when the greeting was `sent`, which is long ago after an outage.
     pub fn note_lateness(&mut self, sent: Instant, now: Instant) {
-        self.late_at = Some(sent);
+        self.late = Some((sent, 0));
         self.probation.restart(now);
+    }
+
+    /// An answer came in time.
+    pub fn note_timeliness(&mut self) {
+        self.late = self.late.map(|(at, timely_count)| (at, timely_count.saturating_add(1)));
     }
 
     /// Notes what the peer says of itself. Returns the nodes that it has begun to doubt.
@@ -214,9 +231,9 @@ impl Link {
         }
     }
 
-    /// Whether a recent greeting was answered far too late.
+    /// Whether a recent greeting was answered far too late, and the answers since have not shown that this was chance.
     pub fn was_late(&self, now: Instant) -> bool {
-        self.late_at.is_some_and(|at| now - at < Probation::FIRST)
+        self.late.is_some_and(|(at, timely_count)| now - at < Probation::FIRST && timely_count < TIMELY_LEN)
     }
 
     /// The quality of the peer's link to `node`, as the peer sees it.

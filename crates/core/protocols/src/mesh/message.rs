@@ -42,9 +42,9 @@ impl Greeting {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Quality {
     Good,
-    /// It has worked for some seconds, and is still on probation.
+    /// It works again, and is still on probation.
     Avoided,
-    /// A greeting of the last seconds was answered far too late.
+    /// One of the last greetings, and of the last seconds, was answered far too late.
     Lossy,
     /// An answer is overdue.
     Doubted,

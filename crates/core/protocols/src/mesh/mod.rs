@@ -8,6 +8,7 @@
 //! | a peer has begun to doubt a node | | that node, at once: a large greeting |
 //! | a loop of this node is at work on one long batch | | all peers, at once and in each round: a greeting that says so |
 //! | an answer is far too late, and neither node stood still | the link is lossy, and on probation | |
+//! | ten answers in a row come in time | the link is no longer lossy; its probation goes on | |
 //!
 //! One test covers a cut in either direction, lost large packets, heavy loss and a link that is too thin: in each, a greeting of the size of
 //! the work is not answered in time. Greetings have a connection and a thread of their own, so a node that is merely busy answers them. Each
@@ -44,7 +45,7 @@ use quorate_model::time::Peak;
 use quorate_model::{Instant, NodeId};
 
 pub use delays::{Delays, distant_limit};
-use link::Link;
+use link::{Answered, Link};
 use message::Quality;
 pub use message::{Greeting, PADDING_BYTES_MAX, Reach};
 pub use route::{Outlook, Route};
@@ -67,6 +68,8 @@ pub enum Mutant {
     GreetsSmall,
     /// Trusts a link again with its first answer.
     ForgetsLateness,
+    /// Takes a link for lossy for seconds after one late answer, whatever the next ones show.
+    BlamesChance,
     /// Blames the link for the time in which one of its nodes stood still.
     BlamesPauses,
     /// Does not say that a loop is at work.
@@ -192,12 +195,13 @@ impl Mesh {
     pub fn on_answer(&mut self, from: NodeId, answer: &Greeting, now: Instant) {
         self.notice_stall(now);
         let stall = if self.breaks(Mutant::BlamesPauses) { Duration::ZERO } else { self.stall().max(answer.stall) };
-        let remembers = !self.breaks(Mutant::ForgetsLateness);
-        if let Some(link) = self.links.get_mut(&from)
-            && let Some(sent) = link.on_answer(answer, stall, now)
-            && remembers
-        {
-            link.note_lateness(sent, now);
+        let (remembers, forgives) = (!self.breaks(Mutant::ForgetsLateness), !self.breaks(Mutant::BlamesChance));
+        if let Some(link) = self.links.get_mut(&from) {
+            match link.on_answer(answer, stall, now) {
+                Some(Answered::Late { sent }) if remembers => link.note_lateness(sent, now),
+                Some(Answered::InTime) if forgives => link.note_timeliness(),
+                _ => {}
+            }
         }
         self.learn(from, answer, now);
     }

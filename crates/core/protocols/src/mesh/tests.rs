@@ -142,8 +142,22 @@ fn an_idle_link_carries_one_large_greeting_in_five_seconds() {
 fn a_node_that_was_cut_off_for_long_is_reached_directly_as_soon_as_it_answers() {
     let mut scene = Scene::new(None, Some(100));
     scene.run(5_000, None, |one, other, _| one != 2 && other != 2);
-    scene.run(500, None, |_, _, _| true);
+    scene.run(300, None, |_, _, _| true); // too short for ten answers
     assert_eq!([0, 1, 2].map(|at| scene.outlook(at)), [healthy(), healthy(), healthy()]);
+}
+
+#[test]
+fn timely_answers_soon_clear_a_link_that_was_late_once_but_it_stays_bypassed() {
+    let late_after = |mutant, millis| {
+        let mut scene = Scene::new(mutant, Some(100));
+        scene.run(100, None, |one, other, _| (one, other) != (0, 1));
+        scene.run(millis, None, |_, _, _| true);
+        assert_eq!(scene.meshes[0].route(NODES[1]), Route::Via(NODES[2]));
+        scene.outlook(0).reach.late
+    };
+    assert_eq!(late_after(None, 350), [NODES[1]]);
+    assert_eq!(late_after(None, 600), []);
+    assert_eq!(late_after(Some(Mutant::BlamesChance), 600), [NODES[1]]);
 }
 
 #[test]
