@@ -20,7 +20,10 @@ class Caller:
         self.stage, self.user, self.timeout_s = stage, user, timeout_s
         self.node = random.choice(stage.nodes)
         self.connection: http.client.HTTPConnection | None = None
-        self.token, self.count = "", 0
+        self.token = ""
+        self.count = random.randrange(REQUESTS_AT_ONE_NODE)  # or else the clients of a load would all move at once
+        #: The nodes at which requests have failed since the last success.
+        self.failed: list[Node] = []
 
     def ask(self, request: str, body: Any = None, **headers: str) -> Answer:
         """The status is 0 if no answer came. `_` in the name of a header stands for `-`."""
@@ -47,14 +50,17 @@ class Caller:
         except UNREACHABLE as error:
             answer = Answer(0, repr(error))
         self.count += 1
-        if answer.status in (0, 401) or answer.status >= 500 or self.count % REQUESTS_AT_ONE_NODE == 0:
+        has_failed = answer.status == 0 or answer.status >= 500
+        self.failed = [*self.failed, self.node][-len(self.stage.nodes) :] if has_failed else []
+        if has_failed or answer.status == 401 or self.count % REQUESTS_AT_ONE_NODE == 0:
             self.move()
         return answer
 
     def move(self) -> None:
         if self.connection:
             self.connection.close()
-        self.node, self.connection = random.choice(self.alternatives()), None
+        untried = [node for node in self.alternatives() if node not in self.failed]
+        self.node, self.connection = random.choice(untried or self.alternatives()), None
 
     def alternatives(self) -> list[Node]:
         return [node for node in self.stage.nodes if node is not self.node]
