@@ -205,7 +205,7 @@ export class Run {
   /** A function that something else has woken could not be replayed. So its next decision parks the execution. */
   #isInTurn(): boolean {
     if (isSettling(this)) return true;
-    const rule = "a workflow may await only its context: timers, files and sockets belong into steps";
+    const rule = "a workflow may await only its context: timers, files and sockets belong in steps";
     if (!this.#end) this.#warn(rule); // the next decision may be days away
     this.#end ??= { thrown: new Error(rule) };
     return false;
