@@ -3,7 +3,7 @@
 //! | message | GUE header | private data | payload |
 //! |---------|------------|--------------|---------|
 //! | a packet for a host, or for an egress | data, IPv4 or IPv6 | a token of 8 bytes for each direction | the packet |
-//! | any other | control, type 255 | a third token, a kind and a load of 4 bytes each | the message, and 16 bytes of its HMAC |
+//! | any other | control, type 255 | a third token, a kind and a load of 4 bytes each | the message, or from level 15 on several, and 16 bytes of their HMAC |
 //!
 //! An offer has the number of its service in the place of the load, by which XDP finds the host's verdict. While the secret changes, a machine
 //! accepts two.
@@ -18,7 +18,7 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, checksum};
 use quorate_fleet_catalog::stored::{Secret, StoredFleet};
-use quorate_model::{Wire, Writer};
+use quorate_model::{Reader, Wire, Writer};
 use quorate_protocols::jlb::{Load, Packet, PeerMessage, ServiceAddress};
 use ring::hmac;
 
@@ -62,8 +62,13 @@ impl Codecs {
         self.own.encode(to, message, out);
     }
 
-    /// The message in a datagram, or `None` for a heartbeat.
-    pub fn decode(&self, from: IpAddr, datagram: &[u8]) -> Result<Option<PeerMessage>, Refusal> {
+    /// Replaces `out` by a datagram with the control messages that follow each other in `body`.
+    pub fn encode_bundle(&self, to: IpAddr, body: &[u8], out: &mut Vec<u8>) {
+        self.own.encode_control(to, [PLAIN, 0], out, |out| out.extend_from_slice(body));
+    }
+
+    /// The messages in a datagram. A heartbeat has none.
+    pub fn decode(&self, from: IpAddr, datagram: &[u8]) -> Result<Vec<PeerMessage>, Refusal> {
         match self.own.decode(from, datagram) {
             Err(Refusal::Forged) => self.other.decode(from, datagram),
             read => read,
@@ -71,7 +76,7 @@ impl Codecs {
     }
 }
 
-/// Whether a datagram looks like an ingress's question to a tracker. That costs far less than reading it.
+/// Whether a datagram looks like an ingress's questions to a tracker. That costs far less than reading it.
 pub(crate) fn is_find(datagram: &[u8]) -> bool {
     const FIND: u8 = 3;
     datagram.starts_with(&CONTROL) && datagram.get(CONTROL_HEADER_BYTES) == Some(&FIND)
@@ -106,24 +111,23 @@ impl Codec {
                     Some(PeerMessage::Offer { flow, is_last: false, .. }) => [OFFER, service_number(&flow.service)],
                     _ => [PLAIN, 0],
                 };
-                out.extend(
-                    CONTROL.into_iter().chain(self.tokens[2]).chain(note.into_iter().flat_map(u32::to_le_bytes)),
-                );
-                assert_eq!(
-                    out.len(),
-                    CONTROL_HEADER_BYTES,
-                    "the signature covers the message, and no part of the header"
-                );
-                message.inspect(|message| Writer::onto(out, |out| message.encode(out)));
-                let signature = self.sign(self.me, to, &out[CONTROL_HEADER_BYTES..]);
-                return out.extend_from_slice(&signature.as_ref()[..SIGNATURE_BYTES]);
+                return self.encode_control(to, note, out, |out| message.iter().for_each(|it| it.encode(out)));
             }
         };
         out.extend([DATA, if packet.flow.client.is_ipv4() { 4 } else { 41 }, 0, 0].into_iter().chain(token));
         out.extend_from_slice(&packet.bytes);
     }
 
-    fn decode(&self, from: IpAddr, datagram: &[u8]) -> Result<Option<PeerMessage>, Refusal> {
+    fn encode_control(&self, to: IpAddr, note: [u32; 2], out: &mut Vec<u8>, write: impl FnOnce(&mut Writer)) {
+        out.clear();
+        out.extend(CONTROL.into_iter().chain(self.tokens[2]).chain(note.into_iter().flat_map(u32::to_le_bytes)));
+        assert_eq!(out.len(), CONTROL_HEADER_BYTES, "the signature covers the messages, and no part of the header");
+        Writer::onto(out, write);
+        let signature = self.sign(self.me, to, &out[CONTROL_HEADER_BYTES..]);
+        out.extend_from_slice(&signature.as_ref()[..SIGNATURE_BYTES]);
+    }
+
+    fn decode(&self, from: IpAddr, datagram: &[u8]) -> Result<Vec<PeerMessage>, Refusal> {
         let (header, rest) = datagram.split_first_chunk::<4>().ok_or(Refusal::Malformed)?;
         let (token, rest) = rest.split_first_chunk::<8>().ok_or(Refusal::Malformed)?;
         let packet = |direction| {
@@ -132,14 +136,14 @@ impl Codec {
             Ok(Packet { flow: headers.flow, stage: headers.stage, returns: 0, bytes })
         };
         match (header[0], self.tokens.iter().position(|own| u64::from_ne_bytes(*own) == u64::from_ne_bytes(*token))) {
-            (DATA, Some(0)) => packet(Direction::Request).map(|packet| Some(PeerMessage::Forward(packet))),
-            (DATA, Some(1)) => packet(Direction::Reply).map(|packet| Some(PeerMessage::Reply(packet))),
+            (DATA, Some(0)) => packet(Direction::Request).map(|packet| vec![PeerMessage::Forward(packet)]),
+            (DATA, Some(1)) => packet(Direction::Reply).map(|packet| vec![PeerMessage::Reply(packet)]),
             (_, Some(2)) if *header == CONTROL => self.decode_control(from, rest),
             _ => Err(Refusal::Forged),
         }
     }
 
-    fn decode_control(&self, from: IpAddr, rest: &[u8]) -> Result<Option<PeerMessage>, Refusal> {
+    fn decode_control(&self, from: IpAddr, rest: &[u8]) -> Result<Vec<PeerMessage>, Refusal> {
         let (kind, rest) = rest.split_first_chunk().ok_or(Refusal::Malformed)?;
         let (load, rest) = rest.split_first_chunk().ok_or(Refusal::Malformed)?;
         let (body, signature) = rest.split_last_chunk::<SIGNATURE_BYTES>().ok_or(Refusal::Malformed)?;
@@ -148,15 +152,16 @@ impl Codec {
         if signature.iter().zip(expected.as_ref()).fold(0, |difference, (a, b)| difference | (a ^ b)) != 0 {
             return Err(Refusal::Forged);
         }
-        if body.is_empty() && !is_turned_back {
-            return Ok(None);
+        let (mut body, mut messages) = (Reader::new(Bytes::copy_from_slice(body)), Vec::new());
+        while body.left() > 0 {
+            messages.push(PeerMessage::decode(&mut body).map_err(|_| Refusal::Malformed)?);
         }
-        match PeerMessage::from_bytes(Bytes::copy_from_slice(body)).map_err(|_| Refusal::Malformed)? {
-            PeerMessage::Offer { flow, ballot, is_last: false } if is_turned_back => {
-                Ok(Some(PeerMessage::Rejected { flow, ballot, load: Some(Load::from_bits(u32::from_le_bytes(*load))) }))
+        match messages[..] {
+            [PeerMessage::Offer { flow, ballot, is_last: false }] if is_turned_back => {
+                Ok(vec![PeerMessage::Rejected { flow, ballot, load: Some(Load::from_bits(u32::from_le_bytes(*load))) }])
             }
             _ if is_turned_back => Err(Refusal::Forged),
-            message => Ok(Some(message)),
+            _ => Ok(messages),
         }
     }
 
@@ -194,7 +199,7 @@ mod tests {
         let [a, b] = [A, B].map(|me| Codec::new(me, &secret));
         for message in [PeerMessage::Forward(syn()), PeerMessage::Deliver(syn(), None)] {
             a.encode(B, Some(&message), &mut datagram);
-            assert_eq!(b.decode(A, &datagram), Ok(Some(message)));
+            assert_eq!(b.decode(A, &datagram), Ok(vec![message]));
             assert_eq!(Codec::new(B, &Secret::drawn()).decode(A, &datagram), Err(Refusal::Forged));
         }
         assert_eq!(a.decode(B, &datagram), Err(Refusal::Forged));
@@ -213,7 +218,20 @@ mod tests {
         codec.encode(B, Some(&PeerMessage::Offer { flow, ballot, is_last: false }), &mut datagram);
         datagram[12..20].copy_from_slice(&[2, 0, 0, 0, 7, 0, 0, 0x30]);
         let load = Some(Load { reason: Reason::Queue, flows: 7 });
-        assert_eq!(codec.decode(B, &datagram), Ok(Some(PeerMessage::Rejected { flow, ballot, load })));
+        assert_eq!(codec.decode(B, &datagram), Ok(vec![PeerMessage::Rejected { flow, ballot, load }]));
+    }
+
+    #[test]
+    fn a_bundle_brings_all_its_messages_or_none() {
+        let (codec, mut datagram) = (Codec::new(A, &Secret::drawn()), Vec::new());
+        let messages = vec![PeerMessage::Deliver(syn(), None), PeerMessage::NotFound(syn().flow)];
+        let body: Vec<_> = messages.iter().flat_map(|message| message.to_bytes()).collect();
+        let mut read = |body: &[u8]| {
+            codec.encode_control(A, [PLAIN, 0], &mut datagram, |out| out.extend_from_slice(body));
+            codec.decode(A, &datagram)
+        };
+        assert_eq!(read(&body), Ok(messages));
+        assert_eq!(read(&body[..body.len() - 1]), Err(Refusal::Malformed));
     }
 
     #[test]

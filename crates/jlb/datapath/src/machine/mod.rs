@@ -1,6 +1,7 @@
 //! The thread that moves a machine's packets. It waits for the UDP socket, the TUN device, alarms and commands, and takes a bounded
 //! number of each in turn. `traffic` and `roles` have what it does with them.
 
+mod bundles;
 mod commands;
 mod driver;
 mod entry_probe;
@@ -46,7 +47,7 @@ use crate::network;
 use crate::report::{self, Refusal};
 use crate::{PORT, Path, Settings, gue, probe};
 
-/// How many packets are read in one turn, and how many commands may wait.
+/// How many packets or messages are read in one turn, and how many commands may wait.
 const BATCH_MAX: usize = 64;
 /// How many connections one command names.
 const CONNECTIONS_MAX: usize = 1024;
@@ -232,17 +233,16 @@ async fn run(
             ready = socket.readable() => {
                 ready?;
                 let is_behind = is_tracker && busy_since.is_some_and(|since| since.elapsed() >= BEHIND_AFTER);
-                is_busy = (0..BATCH_MAX).all(|_| match socket.try_recv_from(&mut buffer) {
-                    Ok((length, _)) if is_behind && gue::is_find(&buffer[..length]) => {
+                let mut count = 0;
+                while count < BATCH_MAX && let Ok((length, from)) = socket.try_recv_from(&mut buffer) {
+                    if is_behind && gue::is_find(&buffer[..length]) {
                         machine.refuse(Refusal::Behind);
-                        true
+                        count += 1;
+                    } else {
+                        count += machine.on_datagram(from.ip(), &buffer[..length]).max(1);
                     }
-                    Ok((length, from)) => {
-                        machine.on_datagram(from.ip(), &buffer[..length]);
-                        true
-                    }
-                    Err(_) => false,
-                });
+                }
+                is_busy = count >= BATCH_MAX;
                 busy_since = is_busy.then(|| busy_since.unwrap_or_else(Instant::now));
             }
             ready = readable(tun.as_ref()) => {

@@ -1,7 +1,7 @@
 //! Runs the processes of a machine, gives them their fleets, and carries out what they decide.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::UdpSocket;
+use std::net::{IpAddr, UdpSocket};
 use std::sync::Arc;
 
 use anyhow::Context;
@@ -19,6 +19,7 @@ use quorate_protocols::jlb::{
 use quorate_runtime::clock;
 use tokio::sync::mpsc;
 
+use super::bundles::Bundles;
 use super::driver::{Driver, Effect, Input};
 use super::expiry::Expiry;
 use super::heartbeats::Heartbeats;
@@ -68,6 +69,7 @@ pub(super) struct RunningRoles {
     pub heartbeats: Heartbeats,
     effects: Vec<Effect>,
     pub datagram: Vec<u8>,
+    bundles: Bundles,
 }
 
 /// What the user-space path has done.
@@ -128,6 +130,7 @@ impl RunningRoles {
             heartbeats: Heartbeats::default(),
             effects: Vec::new(),
             datagram: Vec::new(),
+            bundles: Bundles::default(),
         };
         stored.machines.keys().for_each(|address| machine.addresses.add(*address));
         machine.follow_settings();
@@ -274,10 +277,13 @@ impl RunningRoles {
         self.tell(LINKS, LocalMessage::News(Arc::new(news)));
     }
 
-    /// Tells XDP the load, and returns when the next alarm is due.
+    /// Sends the open bundles, tells XDP the load, and returns when the next alarm is due.
     pub fn end_turn(&mut self) -> Option<Instant> {
         if self.edge.as_ref().is_some_and(|edge| edge.has_news) {
             self.decide_routes();
+        }
+        while let Some((to, body)) = self.bundles.take_any() {
+            self.send_bundle(to, &body);
         }
         let load = self.agent.as_ref().filter(|host| !host.process.is_full()).map_or(0, |host| host.process.load());
         self.kernel.tell_xdp(|maps| {
@@ -422,8 +428,25 @@ impl RunningRoles {
     }
 
     pub(super) fn send_directly(&mut self, to: NodeId, message: Option<&PeerMessage>) {
+        // The deputy admits a process without learning its level, and it may be of the previous release.
+        let reads_bundles = self.fleet.is_current(to) && !self.fleet.revision().is_amended();
+        let bundled = message.filter(|message| reads_bundles && Bundles::takes(message));
         let to = self.addresses.of(to);
-        self.codecs.encode(to, message, &mut self.datagram);
+        let earlier = match bundled {
+            Some(message) => self.bundles.add(to, message),
+            None => self.bundles.take_earlier(to),
+        };
+        if let Some(body) = earlier {
+            self.send_bundle(to, &body);
+        }
+        if bundled.is_none() {
+            self.codecs.encode(to, message, &mut self.datagram);
+            self.note(self.kernel.send_to_peer(&self.datagram, to));
+        }
+    }
+
+    fn send_bundle(&mut self, to: IpAddr, body: &[u8]) {
+        self.codecs.encode_bundle(to, body, &mut self.datagram);
         self.note(self.kernel.send_to_peer(&self.datagram, to));
     }
 

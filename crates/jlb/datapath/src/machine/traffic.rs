@@ -74,23 +74,27 @@ impl RunningRoles {
         server.map_or(headers.stage, |host| Stage::Migrates(*host))
     }
 
-    pub fn on_datagram(&mut self, from: IpAddr, datagram: &[u8]) {
+    /// Returns how many messages the datagram had.
+    pub fn on_datagram(&mut self, from: IpAddr, datagram: &[u8]) -> usize {
         let sender = node_of(from);
-        if !self.fleet.machines().contains_key(&sender) {
-            return self.refuse(Refusal::UnknownSender);
+        let is_known = self.fleet.machines().contains_key(&sender);
+        let read = if is_known { self.codecs.decode(from, datagram) } else { Err(Refusal::UnknownSender) };
+        let Ok(messages) = read.map_err(|refusal| self.refuse(refusal)) else { return 0 };
+        let count = messages.len();
+        if count == 0 {
+            self.on_message(sender, None);
         }
-        let message = match self.codecs.decode(from, datagram) {
-            Ok(message) => message,
-            Err(refusal) => return self.refuse(refusal),
-        };
-        match message {
-            Some(PeerMessage::Relay { from, to, message }) => self.on_relay(sender, from, to, message),
-            Some(PeerMessage::Hello { .. }) => {
-                self.addresses.add(from); // the file of this machine may lack the sender
-                self.on_message(sender, message);
+        for message in messages {
+            match message {
+                PeerMessage::Relay { from, to, message } => self.on_relay(sender, from, to, message),
+                PeerMessage::Hello { .. } => {
+                    self.addresses.add(from); // the file of this machine may lack the sender
+                    self.on_message(sender, Some(message));
+                }
+                message => self.on_message(sender, Some(message)),
             }
-            message => self.on_message(sender, message),
         }
+        count
     }
 
     /// A message passes one relay at most, and only between machines of the fleet.
