@@ -9,7 +9,8 @@ export function count(amount: Int, noun?: string): string {
 
 /** One decimal below 10, and none above. */
 export function rounded(amount: number): string {
-  return amount.toLocaleString("en-US", { maximumFractionDigits: amount < 10 ? 1 : 0 });
+  // With options, `toLocaleString` would build a formatter for each number of a table.
+  return count(amount < 10 ? Math.round(amount * 10) / 10 : Math.round(amount));
 }
 
 export function size(bytes: number): string {

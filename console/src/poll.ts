@@ -4,7 +4,7 @@
 // would hang. The one stream that there is, `api/watch.ts`, is therefore open in one tab at most. Also rejected: one `/v1/stream` that
 // the tabs share, since each tab has a login of its own.
 
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useState } from "preact/hooks";
 import { asFailure, type Failure } from "./api/http";
 import { Store, useStore } from "./store";
 
@@ -84,7 +84,8 @@ export function usePoll<T>(
   const identity = load && subject;
   const [state, setState] = useState<Polled<T> & { identity?: string }>({});
 
-  useEffect(() => {
+  // The request leaves before the browser draws. Otherwise each part that needs another's answer would also wait for a frame.
+  useLayoutEffect(() => {
     if (!load) return;
     let value: T | undefined;
     let answeredAt: number | undefined;

@@ -1,13 +1,12 @@
 // Workflows. The address chooses one execution, one state machine, or one of the lists.
 
-import { useEffect } from "preact/hooks";
 import { get } from "../../api/http";
 import type { User } from "../../api/user";
 import { RARELY_MS } from "../../api/users";
 import { type Branch, grantName, load, type Paged, path, type Summary } from "../../api/workflows";
 import { Badge, Denied, Empty, Page } from "../../parts/basics";
 import { TextFilter } from "../../parts/filter";
-import { refresh, usePoll } from "../../poll";
+import { usePoll } from "../../poll";
 import { route } from "../../route";
 import { useStore } from "../../store";
 import { Commits } from "./commits";
@@ -50,10 +49,8 @@ export function WorkflowsPage({ user }: { user: User }) {
     "commits",
     RARELY_MS,
     isRoot && view === "commits" ? (signal) => load(path(["commits"]), signal) : undefined,
+    doubted,
   );
-  useEffect(() => {
-    if (view === "commits") refresh();
-  }, [doubted]);
   const waiting: Record<string, string | number | undefined> = {
     parked: parked?.next ? "100+" : parked?.executions.length,
     commits: commits.value?.branches.length ?? doubted,
