@@ -40,3 +40,13 @@ def test_builds_commands_and_a_replay_that_differs_are_shown(cluster, folder, vi
     tab.page.get_by_label("With the build").fill("fits")
     tab.page.get_by_role("dialog").get_by_role("button", name="Redrive").click()
     assert handle.result(30) == ["buggy", "fits"]
+
+
+def test_an_execution_says_that_its_code_has_no_worker(cluster, folder, visit):
+    builds = Builds(cluster, quorate.Client(cluster.endpoints), folder, "lonely")
+    worker = builds.start("old")
+    tab = visit(f"{cluster[0].url}/console/#/workflows?execution=lonely:{builds.waiting().name}")
+    worker.kill()
+    tab.shows("No worker has registered for lonely since")
+    builds.start("old")
+    expect(tab.page.get_by_role("main")).not_to_contain_text("No worker")

@@ -364,6 +364,28 @@ def test_an_execution_stays_with_its_build_which_can_go_after_it(cluster, client
     assert "can go" in cluster[0].quorate("workflow", "builds", "stays")
 
 
+def test_an_old_build_is_needed_while_the_current_one_has_no_worker(cluster, client, folder):
+    builds = Builds(cluster, client, folder, "returns")
+    builds.start("old")
+    new = builds.start("differs")
+    assert builds_of(client, "returns")["old"]["canGo"]
+    new.kill()
+    listed = until("the loss is seen", lambda: not (now := builds_of(client, "returns"))["differs"]["hasWorkers"] and now)
+    assert not listed["old"]["canGo"], listed
+
+
+def test_commands_say_that_code_has_no_worker(cluster, client, folder):
+    builds, lack = Builds(cluster, client, folder, "lonely"), "No worker has registered for lonely since"
+    worker = builds.start("old")
+    name = f"lonely:{builds.waiting().name}"
+    assert lack not in cluster[0].quorate("workflow", "show", name)
+    worker.kill()
+    with Process(folder / "follow.log") as follower:
+        follower.spawn(cluster.binary, "--endpoints", cluster[0].url, "workflow", "start", "lonely", "--follow").says(lack)
+    assert lack in cluster[0].quorate("workflow", "show", name)
+    assert "current, but has no worker" in cluster[0].quorate("workflow", "builds", "lonely")
+
+
 def test_code_that_does_not_fit_parks_until_a_redrive_names_a_build_that_does(cluster, client, folder):
     builds = Builds(cluster, client, folder, "moves")
     old = builds.start("old")

@@ -1913,6 +1913,7 @@ export type StateMachine = {
   tracingConfiguration?: Record<string, unknown>;
   encryptionConfiguration?: Record<string, unknown>;
   variableReferences?: Record<string, unknown>;
+  noWorkerSince?: WorkflowDate;
 };
 
 export type StateTest = {

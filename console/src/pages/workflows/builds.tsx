@@ -1,9 +1,9 @@
 // The builds of a workflow that is code, and which of them no execution needs any more.
 
-import type { Build, BuildList } from "../../api/schema";
+import type { Build, BuildList, StateMachine } from "../../api/schema";
 import { frugal, load, path } from "../../api/workflows";
 import { count } from "../../format";
-import { Badge, Card, Loaded, type Tone } from "../../parts/basics";
+import { Badge, Card, Loaded, Notice, type Tone } from "../../parts/basics";
 import { usePoll } from "../../poll";
 import { Entries, here, time } from "./parts";
 
@@ -11,6 +11,16 @@ import { Entries, here, time } from "./parts";
 const GONE_MAX = 3;
 
 export const isCode = (definition = "") => /^\s*\{\s*"Code"\s*:/.test(definition);
+
+export function LackOfWorkers({ machine }: { machine: string }) {
+  const since = usePoll(machine, 2000, (signal) => load<StateMachine>(path(["workflows", machine]), signal)).value
+    ?.noWorkerSince;
+  return since ? (
+    <Notice tone="warning">
+      <b>No worker has registered</b> for {machine} since {time(since)}. Start the program that has its code.
+    </Notice>
+  ) : null;
+}
 
 export function Builds({ machine }: { machine: string }) {
   const polled = usePoll(
@@ -46,7 +56,7 @@ export function Builds({ machine }: { machine: string }) {
 }
 
 function verdictOf({ current, canGo, hasWorkers }: Build): [string, Tone] {
-  if (current) return ["current", hasWorkers ? "info" : "error"];
+  if (current) return hasWorkers ? ["current", "info"] : ["current, but has no worker", "error"];
   if (canGo) return hasWorkers ? ["can go", "good"] : ["gone", "plain"];
   return hasWorkers ? ["needed", "info"] : ["its executions move to the current build", "warning"];
 }

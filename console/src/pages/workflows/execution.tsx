@@ -22,6 +22,7 @@ import { Card, Empty, Facts, Loaded, Notice } from "../../parts/basics";
 import { Pager, usePages } from "../../parts/pager";
 import { usePoll } from "../../poll";
 import { refine } from "../../route";
+import { LackOfWorkers } from "./builds";
 import type { Query } from "./executions";
 import { Picture } from "./graph";
 import { History } from "./history";
@@ -97,6 +98,7 @@ function Found({
           </Deletion>
         )}
       </div>
+      {execution.build && status === "running" && <LackOfWorkers machine={machine} />}
       {execution.waitsForLimit && (
         <Notice tone="info">
           <b>It waits for its turn</b> under the limit of its state machine, or of an activity.

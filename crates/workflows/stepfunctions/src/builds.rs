@@ -113,19 +113,31 @@ impl Api {
         let (running, is_complete) =
             if builds.is_empty() { (Map::new(), true) } else { self.running_by_build(&machine).await? };
         let now = self.herd.time.now();
+        let is_current = |build: &Build| current.as_ref() == Some(&build.name);
+        let is_served = builds.iter().any(|build| is_current(build) && build.has_workers(now));
         let item = |build: &Build| {
-            let (is_current, running) = (current.as_ref() == Some(&build.name), running.get(&build.name));
+            let running = running.get(&build.name);
+            let may_take_over = !is_served && build.has_workers(now); // rule 2
             json!({
                 "build": build.name,
                 "creationDate": date(build.created),
                 "lastWorkerDate": date(build.seen),
-                "hasWorkers": now.saturating_sub(build.seen) < BREAK_MILLIS_MIN,
-                "current": is_current,
+                "hasWorkers": build.has_workers(now),
+                "current": is_current(build),
                 "running": running.unwrap_or(&json!(0)),
-                "canGo": !is_current && running.is_none() && is_complete,
+                "canGo": !is_current(build) && !may_take_over && running.is_none() && is_complete,
             })
         };
         answer(json!({"builds": builds.iter().rev().map(item).collect::<Value>(), "truncated": !is_complete}))
+    }
+
+    /// When a worker last registered, if `definition` is code and no build has workers.
+    pub(crate) async fn no_worker_since(&self, arn: &str, definition: &str) -> Result<Option<Millis>, Exception> {
+        if build_in(definition).is_none() {
+            return Ok(None);
+        }
+        let latest = self.builds(arn).await?.into_iter().max_by_key(|build| build.seen);
+        Ok(latest.filter(|build| !build.has_workers(self.herd.time.now())).map(|build| build.seen))
     }
 
     /// How many executions run with each build, and whether those are all.
@@ -161,6 +173,10 @@ impl Api {
 }
 
 impl Build {
+    fn has_workers(&self, now: Millis) -> bool {
+        now.saturating_sub(self.seen) < BREAK_MILLIS_MIN
+    }
+
     /// Rule 1.
     fn has_left_for(&self, other: &Self) -> bool {
         self.seen.max(other.since) + LEFT_AFTER_MILLIS < other.seen

@@ -150,6 +150,8 @@ impl Api {
             described["type"] = json!(type_name(machine.is_express));
             described["creationDate"] = json!(date(created));
             described["description"] = json!(description);
+            described["noWorkerSince"] =
+                json!(self.no_worker_since(&arn.machine(), &source.definition).await?.map(date));
             return answer(described);
         }
         Err(Exception::contended())

@@ -1,14 +1,19 @@
 //! `quorate workflow builds` and `test-engine`: what workflows that are code have beside all other commands.
 
 use std::io::{BufRead, Write};
+use std::time::Duration;
 
 use quorate_command_line::aside;
 use quorate_jsonata::Unconfined;
 use quorate_states_language::test_engine::TestEngine;
 use serde_json::{Value, json};
 
+use super::history::is_parked;
 use super::service::Service;
-use super::{arn, date, table, word};
+use super::{arn, date, short, table, word};
+
+/// How often a command that follows an execution looks whether its code has workers.
+const LOOK_EVERY: Duration = Duration::from_secs(3);
 
 pub(super) async fn builds(service: &Service, machine: &str) -> anyhow::Result<()> {
     let answer = service.call("Quorate.ListBuilds", json!({"stateMachineArn": arn("stateMachine", machine)})).await?;
@@ -31,11 +36,36 @@ pub(super) async fn builds(service: &Service, machine: &str) -> anyhow::Result<(
 
 fn verdict(build: &Value) -> &'static str {
     match [&build["current"], &build["canGo"], &build["hasWorkers"]].map(|flag| *flag == true) {
-        [true, ..] => "current",
+        [true, _, true] => "current",
+        [true, _, false] => "current, but has no worker",
         [_, true, true] => "can go",
         [_, true, false] => "gone",
         [_, false, true] => "needed",
         [_, false, false] => "its executions move to the current build",
+    }
+}
+
+/// What to say if this execution is code that no worker is there for. A user who may not see its workflow is told nothing.
+pub(super) async fn lack_of_workers(service: &Service, execution: &Value) -> Option<String> {
+    if execution["status"] != "RUNNING" || !execution["build"].is_string() || is_parked(execution) {
+        return None;
+    }
+    let machine = &execution["stateMachineArn"];
+    let since = date(service.describe_machine(machine.as_str()?).await.ok()?.get("noWorkerSince")?);
+    Some(format!("No worker has registered for {} since {since}. Start the program that has its code", short(machine)))
+}
+
+/// Says once that an execution lacks workers. Ends early for one that is not code.
+pub(super) async fn report_lack_of_workers(service: &Service, arn: &str) {
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let Ok(execution) = service.describe_execution(arn).await else { continue };
+        if !execution["build"].is_string() {
+            return;
+        }
+        if let Some(lack) = lack_of_workers(service, &execution).await {
+            return aside(&lack);
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::history::{Reader, is_parked, last_error};
 use super::service::{Call, CallError, Service};
 use super::{
-    Type, arn, date, document, label, labels, map_runs, read_input, read_json, short, table, unique_name, word,
+    Type, arn, code, date, document, label, labels, map_runs, read_input, read_json, short, table, unique_name, word,
 };
 
 /// The longest that an express workflow runs.
@@ -122,7 +122,15 @@ pub(super) async fn run(service: &Service, start: Start) -> anyhow::Result<()> {
     if service.output == Output::Text {
         aside(&short(&answer["executionArn"]));
     }
-    watch(service, Reader::new(service, &word(&answer["executionArn"]))).await
+    let arn = word(&answer["executionArn"]);
+    let explain_silence = async {
+        code::report_lack_of_workers(service, &arn).await;
+        std::future::pending().await
+    };
+    tokio::select! {
+        outcome = watch(service, Reader::new(service, &arn)) => outcome,
+        never = explain_silence => never,
+    }
 }
 
 pub(super) async fn signal(
@@ -276,6 +284,7 @@ pub(super) async fn show(service: &Service, arn: &str) -> anyhow::Result<()> {
     ];
     let mut lines = facts(&known);
     lines.extend(report.into_iter().flatten().map(Line::from));
+    lines.extend(code::lack_of_workers(service, &execution).await.map(Line::from));
     lines.extend(map_runs::warnings(service, arn).await.into_iter().map(Line::from));
     service.print(&execution, lines)
 }

@@ -70,7 +70,7 @@ shapes! {
         current: bool,
         /// How many unfinished executions it has.
         running: u32,
-        /// No execution needs its workers.
+        /// No execution needs its workers, and they need not take over from a current build that has none.
         canGo: bool,
     }
     Journal {

@@ -237,6 +237,8 @@ shapes! {
         tracingConfiguration[?]: Object,
         encryptionConfiguration[?]: Object,
         variableReferences[?]: Object,
+        /// Of a workflow that is code, if no worker has registered for 10 s.
+        noWorkerSince[?]: Date,
     }
     /// With `format=svg`, only `svg`. Lengths are pixels, for names in a font of 14 pixels and other text in one of 11.
     Graph {
