@@ -14,8 +14,8 @@ use super::{Checkpoints, Observation, Replica, Role, SMALL_LOG_BYTES};
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 /// The same for the default keyspace, which never sleeps.
 const DEFAULT_PAUSE_MIN: Duration = Duration::from_secs(30);
-/// The allocator returns a page when it has been free for a second.
-const GIVE_BACK_FOR: Duration = Duration::from_secs(3);
+/// So long have watchers to let go of the state before the checkpoint.
+const COLLECT_AFTER: Duration = Duration::from_secs(1);
 
 /// See the module.
 #[derive(Default)]
@@ -35,8 +35,9 @@ enum Step {
     Cut,
     /// A table drops the changes of a checkpoint at its next write or checkpoint, so an empty one follows.
     Release,
-    /// That was ordered at this time.
-    Done(Instant),
+    /// That was ordered at this time. The store's thread frees the changes before it writes that checkpoint.
+    Collect(Instant),
+    Done,
 }
 
 impl Lull {
@@ -50,7 +51,7 @@ impl Lull {
     pub fn kept_bytes(&self, replica: &Replica) -> usize {
         match self.step {
             Step::Checkpoint | Step::Cut => replica.options.memory.kept_bytes(),
-            Step::Release | Step::Done(_) => replica.options.memory.kept_bytes_at_rest(),
+            Step::Release | Step::Collect(_) | Step::Done => replica.options.memory.kept_bytes_at_rest(),
         }
     }
 
@@ -59,10 +60,13 @@ impl Lull {
         let is_stored = replica.member(cx).machine().table().checkpoints_waiting() == 0;
         match self.step {
             Step::Release if is_stored && order_checkpoint(replica, observation, cx).is_ok() => {
-                (self.step, self.was_long) = (Step::Done(cx.now), false);
+                (self.step, self.was_long) = (Step::Collect(cx.now), false);
             }
-            // The allocator collects by itself only in a thread that allocates much.
-            Step::Done(since) if cx.now - since < GIVE_BACK_FOR => mimalloc::collect(false),
+            Step::Collect(since) if is_stored && cx.now - since >= COLLECT_AFTER => {
+                // Without force, the allocator would return the pages only at a later call, which an idle node never makes.
+                mimalloc::collect(true);
+                self.step = Step::Done;
+            }
             _ => {} // too early or too late, or the next tick tries again
         }
     }
