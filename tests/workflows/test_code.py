@@ -382,6 +382,8 @@ def test_commands_say_that_code_has_no_worker(cluster, client, folder):
     worker.kill()
     with Process(folder / "follow.log") as follower:
         follower.spawn(cluster.binary, "--endpoints", cluster[0].url, "workflow", "start", "lonely", "--follow").says(lack)
+    with Process(folder / "history.log") as follower:
+        follower.spawn(cluster.binary, "--endpoints", cluster[0].url, "workflow", "history", name, "--follow").says(lack)
     assert lack in cluster[0].quorate("workflow", "show", name)
     assert "current, but has no worker" in cluster[0].quorate("workflow", "builds", "lonely")
 

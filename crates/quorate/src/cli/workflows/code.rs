@@ -1,7 +1,6 @@
 //! `quorate workflow builds` and `test-engine`: what workflows that are code have beside all other commands.
 
 use std::io::{BufRead, Write};
-use std::time::Duration;
 
 use quorate_command_line::aside;
 use quorate_jsonata::Unconfined;
@@ -11,9 +10,6 @@ use serde_json::{Value, json};
 use super::history::is_parked;
 use super::service::Service;
 use super::{arn, date, short, table, word};
-
-/// How often a command that follows an execution looks whether its code has workers.
-const LOOK_EVERY: Duration = Duration::from_secs(3);
 
 pub(super) async fn builds(service: &Service, machine: &str) -> anyhow::Result<()> {
     let answer = service.call("Quorate.ListBuilds", json!({"stateMachineArn": arn("stateMachine", machine)})).await?;
@@ -53,20 +49,6 @@ pub(super) async fn lack_of_workers(service: &Service, execution: &Value) -> Opt
     let machine = &execution["stateMachineArn"];
     let since = date(service.describe_machine(machine.as_str()?).await.ok()?.get("noWorkerSince")?);
     Some(format!("No worker has registered for {} since {since}. Start the program that has its code", short(machine)))
-}
-
-/// Says once that an execution lacks workers. Ends early for one that is not code.
-pub(super) async fn report_lack_of_workers(service: &Service, arn: &str) {
-    loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let Ok(execution) = service.describe_execution(arn).await else { continue };
-        if !execution["build"].is_string() {
-            return;
-        }
-        if let Some(lack) = lack_of_workers(service, &execution).await {
-            return aside(&lack);
-        }
-    }
 }
 
 /// Answers each line of standard input with a line, until the input ends.

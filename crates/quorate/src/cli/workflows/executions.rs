@@ -122,15 +122,7 @@ pub(super) async fn run(service: &Service, start: Start) -> anyhow::Result<()> {
     if service.output == Output::Text {
         aside(&short(&answer["executionArn"]));
     }
-    let arn = word(&answer["executionArn"]);
-    let explain_silence = async {
-        code::report_lack_of_workers(service, &arn).await;
-        std::future::pending().await
-    };
-    tokio::select! {
-        outcome = watch(service, Reader::new(service, &arn)) => outcome,
-        never = explain_silence => never,
-    }
+    watch(service, Reader::new(service, &word(&answer["executionArn"]))).await
 }
 
 pub(super) async fn signal(

@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_command_line::{Line, Output, Table, emit, left, right};
+use quorate_command_line::{Line, Output, Table, aside, emit, left, right};
 use quorate_states_language::graph::Replay;
 use quorate_states_language::{Definition, Mark};
 use quorate_timing::Backoff;
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
+use super::code::lack_of_workers;
 use super::service::{Call, CallError, Service};
 use super::{date, short, word};
 
@@ -21,6 +22,8 @@ const PAGE_EVENTS: usize = 200;
 const RETRY_EVENTS: usize = 5;
 /// The pauses between two looks at an execution without new events.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+/// How often a reader that follows an execution looks whether its code has workers.
+const LOOK_FOR_WORKERS_EVERY: Duration = Duration::from_secs(3);
 /// How much of an event's data a line has.
 const DETAIL_CHARACTERS_MAX: usize = 120;
 
@@ -62,9 +65,10 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Prints events until the execution has ended or is parked, and returns its description.
+    /// Prints events until the execution has ended or is parked, and returns its description. Says once if it lacks workers.
     pub async fn follow(&mut self, mut print: impl FnMut(Line) -> anyhow::Result<()>) -> anyhow::Result<Value> {
         let (service, mut pauses) = (self.service, PAUSES);
+        let (mut looked_at, mut has_warned) = (Instant::now(), false);
         loop {
             // The status is read first, so that no event can come after the last read.
             let execution = self.call("DescribeExecution", json!({"executionArn": self.arn})).await?;
@@ -75,6 +79,13 @@ impl<'a> Reader<'a> {
             }
             if execution["status"] != "RUNNING" || is_parked(&execution) {
                 return Ok(execution);
+            }
+            if !has_warned && looked_at.elapsed() >= LOOK_FOR_WORKERS_EVERY {
+                if let Some(lack) = lack_of_workers(service, &execution).await {
+                    aside(&lack);
+                    has_warned = true;
+                }
+                looked_at = Instant::now();
             }
             sleep(pauses.next_pause()).await;
         }
