@@ -60,12 +60,12 @@ impl Lull {
         let is_stored = replica.member(cx).machine().table().checkpoints_waiting() == 0;
         match self.step {
             Step::Release if is_stored && order_checkpoint(replica, observation, cx).is_ok() => {
-                (self.step, self.was_long) = (Step::Collect(cx.now), false);
+                self.step = Step::Collect(cx.now);
             }
             Step::Collect(since) if is_stored && cx.now - since >= COLLECT_AFTER => {
                 // Without force, the allocator would return the pages only at a later call, which an idle node never makes.
                 mimalloc::collect(true);
-                self.step = Step::Done;
+                (self.step, self.was_long) = (Step::Done, false);
             }
             _ => {} // too early or too late, or the next tick tries again
         }
