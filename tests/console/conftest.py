@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -19,12 +20,15 @@ PATIENCE_MS = PATIENCE_S * 1000 // 2
 @pytest.fixture(scope="module")
 def browser(module_folder: Path) -> Iterator[Browser]:
     """One for each file: while Playwright runs, the tests of other folders could not use asyncio."""
-    program = shutil.which("chromium")
+    program = shutil.which("chromium-headless-shell") or shutil.which("chromium")  # the first needs far less CPU: it has no windows to draw
     if not program:
-        pytest.fail("the tests of the console need the program chromium")
+        pytest.fail("the tests of the console need the program chromium-headless-shell or chromium")
     expect.set_options(timeout=PATIENCE_MS)
     with sync_playwright() as playwright:
-        chromium = playwright.chromium.launch(executable_path=program, args=["--disable-gpu", "--disable-quic"], artifacts_dir=module_folder)
+        chromium = playwright.chromium.launch(
+            executable_path=Path(__file__).with_name("chromium.py"), env={**os.environ, "CHROMIUM": program},
+            args=["--disable-gpu", "--disable-quic"], artifacts_dir=module_folder,
+        )
         yield chromium
         chromium.close()
 

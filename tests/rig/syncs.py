@@ -12,21 +12,17 @@ the command's process group, and ends with it. Rejected: attaching strace, becau
 
 import collections
 import contextlib
-import ctypes
 import errno
 import fcntl
 import os
-import platform
 import select
 import struct
 import sys
 import time
 
-SECCOMP, FSYNC, FDATASYNC = {"x86_64": (317, 74, 75), "aarch64": (277, 82, 83)}[platform.machine()]
-PR_SET_NO_NEW_PRIVS = 38
-SET_MODE_FILTER, NEW_LISTENER = 1, 8
-LOAD_WORD, JUMP_IF_EQUAL, RETURN = 0x20, 0x15, 0x06
-ALLOW, NOTIFY = 0x7FFF0000, 0x7FC00000
+sys.path.append(os.path.dirname(__file__))  # this runs isolated, and outside its package
+from seccomp import ALLOW, FDATASYNC, FSYNC, JUMP_IF_EQUAL, LOAD_WORD, NEW_LISTENER, NOTIFY, NUMBER, RETURN, install
+
 NOTIF_RECV, NOTIF_SEND, CONTINUE = 0xC0502100, 0xC0182101, 1
 NOTICE_BYTES = 80
 #: How often the switch is read while a sync waits.
@@ -36,19 +32,13 @@ LOOK_EVERY_S = 0.05
 def hold_syncs() -> int:
     """Installs the filter, and returns the descriptor on which the kernel announces each sync."""
     program = [
-        (LOAD_WORD, 0, 0, 0),  # the number of the system call
+        (LOAD_WORD, 0, 0, NUMBER),
         (JUMP_IF_EQUAL, 2, 0, FSYNC),
         (JUMP_IF_EQUAL, 1, 0, FDATASYNC),
         (RETURN, 0, 0, ALLOW),
         (RETURN, 0, 0, NOTIFY),
     ]
-    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *instruction) for instruction in program))
-    libc = ctypes.CDLL(None, use_errno=True)
-    libc.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
-    notices = libc.syscall(SECCOMP, SET_MODE_FILTER, NEW_LISTENER, struct.pack("HP", len(program), ctypes.addressof(code)))
-    if notices < 0:
-        sys.exit(f"cannot delay syncs: seccomp: {os.strerror(ctypes.get_errno())}")
-    return notices
+    return install(program, NEW_LISTENER)
 
 
 def answer(notices: int, sync: bytes, error: int = 0) -> None:
