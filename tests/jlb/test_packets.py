@@ -309,7 +309,13 @@ def test_without_an_egress_hosts_reply_themselves(fleet):
 def test_closed_and_idle_flows_leave_no_state(lab, fleet):
     lab.client.shell("ss --kill --tcp > /dev/null || true")
     others = [machine.address for machine in fleet.ingresses + fleet.trackers + fleet.hosts]
-    until("empty tables", lambda: not any(any(report["flows"].values()) for name, report in lab.reports().items() if name in others), patience_s=120)
+
+    def are_empty() -> bool:
+        left = {name: report["flows"] for name, report in lab.reports().items() if name in others and any(report["flows"].values())}
+        assert not left, f"{left}, and these sockets: {[it.shell('ss -Htano sport le :81') for it in lab.machines if it.pid]}"
+        return True
+
+    until("empty tables", are_empty, patience_s=120, despite=(AssertionError,))
 
 
 def test_a_node_can_have_a_role_and_clean_removes_all(lab):
