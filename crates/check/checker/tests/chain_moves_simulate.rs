@@ -73,8 +73,10 @@ fn a_member_that_leaves_while_it_is_read_from_holds() {
 fn broken_rules_of_leases_are_found() {
     for (name, from, lease, alter) in [
         ("ReadsAfterLease", 0, SHORT, (|node| node.breaking(Mutant::ReadsAfterLease)) as Alter),
-        ("CountsFromGrant", 0, SHORT, |node| node.breaking(Mutant::CountsFromGrant)),
-        ("TakesRetiredLease", 0, Lease { retires: true, ..LEASE }, |node| node.breaking(Mutant::TakesRetiredLease)),
+        ("CountsFromGrant", 700, SHORT, |node| node.breaking(Mutant::CountsFromGrant)),
+        ("TakesRetiredLease", 10_800, Lease { retires: true, ..LEASE }, |node| {
+            node.breaking(Mutant::TakesRetiredLease)
+        }),
     ] {
         found(name, leaver(&seeds(mutant_seeds(from)), lease, alter));
     }

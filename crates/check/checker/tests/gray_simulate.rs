@@ -90,6 +90,7 @@ const THIN: Ailment = Ailment::AllLinks(Flaw::Thin { bytes_per_second: 125_000 }
 
 /// Few runs need these rules, so each search begins at one that does.
 #[test]
+#[cfg_attr(not(feature = "proofs"), ignore = "it takes long: `.ci/run proofs` runs it")]
 fn a_rule_without_which_an_election_is_late_is_found() {
     let electing = |system| Code { system, ..TODAY };
     for (name, ailment, from, code) in [

@@ -107,8 +107,9 @@ fn run(measured: fn(u32) -> u64, seeds: Range<u64>) -> Report {
 }
 
 #[test]
+#[cfg_attr(not(feature = "proofs"), ignore = "it takes long: `.ci/run proofs` runs it")]
 fn among_100_nodes_the_busiest_ends_near_the_mean_and_shifts_stop() {
-    holds(&run(writes_per_s, 0..if cfg!(feature = "proofs") { 40 } else { 1 }));
+    holds(&run(writes_per_s, 0..40));
 }
 
 #[test]

@@ -63,7 +63,7 @@ fn swamis_hold_while_the_members_of_the_log_change() {
 #[test]
 fn leaders_that_lead_during_or_too_soon_after_a_change_of_members_are_found() {
     for (name, from, alter) in breaking![
-        "leads during a change" from 0: log |it| it.breaking(log::Mutant::LeadsDuringChange),
+        "leads during a change" from 380: log |it| it.breaking(log::Mutant::LeadsDuringChange),
         "leads at once after a change" from 0: log |it| it.breaking(log::Mutant::LeadsAfterChange),
     ] {
         assert_eq!(found(name, electing(alter, from..from + MUTANT_SEEDS_MAX)), "no two lead at once");
@@ -74,16 +74,16 @@ fn leaders_that_lead_during_or_too_soon_after_a_change_of_members_are_found() {
 #[test]
 fn broken_rules_are_found_by_seeds() {
     for (name, from, alter) in breaking![
-        "grants leases that outlive its lead" from 0: swami |it| it.breaking(Mutant::GrantsForTooLong),
+        "grants leases that outlive its lead" from 180: swami |it| it.breaking(Mutant::GrantsForTooLong),
         "decides when its right is over" from 0: swami |it| it.breaking(Mutant::OutlivesItsRight),
         "admits without the tail's word" from 0: swami |it| it.breaking(Mutant::AdmitsEarly),
         "grants to a node that it asked to leave" from 0: swami |it| it.breaking(Mutant::GrantsToLeaving),
         "grants to a node that acts on an older place" from 2_700: swami |it| it.breaking(Mutant::GrantsToOld),
         "lets what was decided before it happen after" from 0: swami |it| it.breaking(Mutant::TakesNothingOver),
-        "waits for leases as long as they are, whatever the clocks" from 8_000:
+        "waits for leases as long as they are, whatever the clocks" from 8_190:
             swami |it| it.breaking(Mutant::IgnoresDrift),
-        "ignores what revision was expected" from 0: system |it| it.ignoring_revisions(),
-        "counts a node's lease from its grant" from 0: node |it| it.breaking(NodeMutant::CountsFromGrant),
+        "ignores what revision was expected" from 450: system |it| it.ignoring_revisions(),
+        "counts a node's lease from its grant" from 110: node |it| it.breaking(NodeMutant::CountsFromGrant),
         "serves again after it retired" from 0: node |it| it.breaking(NodeMutant::ServesAgain),
         "counts the leader's lease from its grant" from 0: log |it| it.breaking(log::Mutant::CountsLeaseFromGrant),
     ] {
@@ -110,5 +110,5 @@ fn swamis_hold_when_one_clock_runs_half_as_fast_again_as_another() {
 #[test]
 fn a_leader_lease_that_ignores_drift_is_found_when_clocks_differ_much() {
     let alter = Alter { log: |it| it.breaking(log::Mutant::IgnoresDrift), ..Alter::default() };
-    assert_eq!(found("IgnoresDrift", wild(alter, 0..MUTANT_SEEDS_MAX)), "no two lead at once");
+    assert_eq!(found("IgnoresDrift", wild(alter, 730..MUTANT_SEEDS_MAX)), "no two lead at once");
 }

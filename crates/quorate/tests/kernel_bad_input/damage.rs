@@ -20,6 +20,9 @@ const FLIP_COUNT: usize = 72;
 /// Small, so that the store is on disk and the log was cut.
 const BOUNDS: &str = "checkpoint_bytes = 20000";
 
+/// Tests are not optimized, so comparing a page with this is far faster than a loop over its bytes.
+const ZEROS: &[u8] = &[0; 4096];
+
 type Everything = Vec<(String, Vec<u8>)>;
 
 /// The expected keys and values, now and at an older revision.
@@ -72,8 +75,8 @@ fn copy(from: &Path, to: &Path) {
         let bytes = std::fs::read(&path).expect("a file");
         let file = File::create(&target).expect("a file");
         file.set_len(bytes.len() as u64).expect("room");
-        for (at, part) in bytes.chunks(4096).enumerate().filter(|(_, part)| part.iter().any(|&byte| byte != 0)) {
-            file.write_all_at(part, at as u64 * 4096).expect("room");
+        for (at, part) in bytes.chunks(ZEROS.len()).enumerate().filter(|(_, part)| !ZEROS.starts_with(part)) {
+            file.write_all_at(part, (at * ZEROS.len()) as u64).expect("room");
         }
     }
 }
