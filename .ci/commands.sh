@@ -15,8 +15,6 @@ DEV=
 trap '[[ -n $DEV ]] && kill -KILL -- "-$DEV" 2>/dev/null' EXIT
 trap 'exit 130' INT TERM
 
-is_unchanged() { [[ " $CI_UNCHANGED " == *" $1 "* ]]; }
-
 # size BYTES_MAX
 size() {
     local bytes
@@ -69,10 +67,11 @@ install() {
     need go golang-go
     need openssl openssl
     need curl curl
+    need pkill procps
     need dig bind9-dnsutils
     need strace strace
     need valgrind valgrind
-    need chromium chromium
+    need chromium-headless-shell chromium-headless-shell
     need ip iproute2
     need ethtool ethtool
     need clang-14 clang-14
@@ -170,12 +169,6 @@ rust_etcd_client() {
     conformance/on_cluster.py --binary "$BIN" --port $PORT --flag=--auth-token-ttl=3 conformance/etcd-client/run.sh
 }
 
-# Each protocol is simulated by the tests, too; here are those that users can run. `long` has many times the seeds.
-simulated() {
-    is_unchanged store || { "$BIN" simulate chain --seeds 2000 && "$BIN" simulate cluster --seeds 200; } || return 1
-    is_unchanged herd || "$BIN" simulate herd --seeds 500
-}
-
 # Licenses, bans and sources. Advisories are left out, since their database is not in any package registry.
 deny() {
     local program=$TARGET/deny/bin/cargo-deny
@@ -218,7 +211,7 @@ chosen_files() {
 }
 
 etcd_end_to_end() {
-    BINARY=$BIN SUITE_LIMIT_S=1200 bash conformance/e2e/run.sh 127.0.0.1:20000
+    BINARY=$BIN bash conformance/e2e/run.sh 127.0.0.1:20000
 }
 
 distance() {

@@ -51,7 +51,6 @@ class Suite:
 
 
 BUILD = ("build",)
-PROGRAMS = ("build", "programs")
 STORE = ("crates/store", "crates/core", "crates/api/etcd", "crates/server")
 
 #: In the order in which they begin. A step of another lane than MAIN begins when the steps of MAIN above it have ended.
@@ -63,19 +62,17 @@ STEPS = (
     Step("typescript", 600, "bash clients/typescript/check.sh", inputs.under("clients/typescript"), lane=Lane.NETWORK),
     Step("selection", 120, "python3 .ci/test_selection.py", inputs.under(".ci", "tests", "conformance"), lane=Lane.NETWORK),
     Step("console", 600, "bash console/check.sh", inputs.under("console", "crates/api/console"), lane=Lane.NETWORK),
-    Step("build", 3000, "cargo build --release"),
+    # With these flags each package has the features that `cargo test` gives it, so nothing is compiled twice. And the tools get the core
+    # that the program's last crate leaves. The README's command then finds nothing to do.
+    Step("build", 3000, "cargo build --release --workspace --bins --examples && cargo build --release"),
     Step("size", 60, f"run size {PROGRAM_BYTES_MAX}", needs=BUILD),
-    # With these flags each package has the features that `cargo test` gives it, so nothing is compiled twice.
-    Step("programs", 1800, "cargo build --release --workspace --bins --examples", needs=BUILD),
     Step("tidy", 600, "run xtask tidy", after=(Lane.NETWORK,)),
     Step("bpf", 600, "run xtask bpf --check", inputs.under("crates/jlb", "xtask"), after=(Lane.NETWORK,)),
     # It compiles the tests, which lints them and all that they contain: see .cargo/rustc-wrapper.
     Step("clippy", 3600, "run lints", inputs.workspace, lane=Lane.COMPUTING),
-    Step("simulate", 3600, "run simulated", inputs.simulations, BUILD, Lane.COMPUTING),
     Step("e2e", 1800, "run etcd_end_to_end", inputs.store_and("conformance"), BUILD, Lane.ETCD),
-    Step("pytest", 3600, 'run chosen_files "$@"', inputs.test_files, PROGRAMS, after=(Lane.NETWORK,)),
-    Step("suites", 1500, "run suites", inputs.store_and("conformance", "tests/rig"), BUILD, after=(Lane.ETCD,)),
-    Step("tests", 2400, "run crate_tests", inputs.crate_tests, after=(Lane.NETWORK, Lane.COMPUTING)),
+    Step("pytest", 3600, 'run chosen_files "$@"', inputs.test_files, BUILD, after=(Lane.NETWORK,)),
+    Step("tests", 2400, "run crate_tests", inputs.crate_tests, after=(Lane.NETWORK, Lane.COMPUTING, Lane.ETCD)),
     Step("slow_disk", 900, "run slow_disk", inputs.store_and(), after=(Lane.NETWORK, Lane.COMPUTING)),
     Step("regions", 200, "run distance --round-trips 70 300 --places all deciding --seconds 5", inputs.store_and("bench", "tests/rig"), BUILD),
 )
@@ -104,7 +101,7 @@ QUICK = ("fmt", "install", "deny", "python", "typescript", "selection", "size", 
 
 
 def long_tests(name: str, limit_s: int, arguments: str, after: tuple[Lane, ...] = ()) -> Step:
-    return Step(name, limit_s, f"run end_to_end -m long {arguments}", needs=PROGRAMS, after=after)
+    return Step(name, limit_s, f"run end_to_end -m long {arguments}", needs=BUILD, after=after)
 
 
 def computing(name: str, command: str, needs: tuple[str, ...] = ()) -> Step:
@@ -122,6 +119,7 @@ LONG_STEPS = (
     computing("fuzz", "run fuzz"),
     computing("load_generator", "run load_generator"),
     computing("crate_packages", "run crate_packages"),
+    Step("suites", 1500, "run suites", needs=BUILD),
     Step("rust_etcd_client", 900, "run rust_etcd_client", needs=BUILD),
     computing("proofs", "cargo test --release -p quorate-checker --features proofs --test all"),
     computing("store_histories", "cargo test --release -p quorate-kv --features proofs --lib random"),
@@ -135,7 +133,7 @@ LONG_STEPS = (
     long_tests("proxy_faults", 600, "-n 0 -s tests/proxy/test_faults.py"),
     long_tests("many_sites", 1800, "-n 0 -s tests/proxy/test_site_certificates.py"),
     long_tests("rollouts", 2400, "-n 0 -s tests/proxy/test_rollouts.py tests/proxy/test_elections.py tests/proxy/test_names.py"),
-    Step("jlb_load", 3900, "run jlb_long", needs=PROGRAMS, after=ALONE),
+    Step("jlb_load", 3900, "run jlb_long", needs=BUILD, after=ALONE),
     long_tests("s3", 900, "tests/backup/test_s3.py tests/workflows/test_aws_s3.py"),
     long_tests("map_runs", 3600, "-n 0 -s tests/workflows/test_map_runs.py"),
     long_tests("aws_protocols", 1800, "tests/workflows/test_aws_protocols.py"),
@@ -146,16 +144,16 @@ LONG_STEPS = (
     long_tests("zones", 1200, "tests/store/test_placement.py"),
     long_tests("many_links", 600, "tests/tls/test_nodes.py"),
     long_tests("kubernetes", 1800, "-n 2 tests/kubernetes tests/etcd_setup"),
-    Step("soak", 9000, "run soak", needs=PROGRAMS),
+    Step("soak", 9000, "run soak", needs=BUILD),
     Step("on_disk", 1200, "run on_disk", after=ALONE),
     Step("distance", 900, "run distance", needs=BUILD, after=ALONE),
     Step("slow_node", 400, "run distance --slow-disk", needs=BUILD, after=ALONE),
     long_tests("upgrade", 3000, "tests/upgrade"),
-    Step("package", 3900, "run package", needs=PROGRAMS, after=ALONE),
+    Step("package", 3900, "run package", needs=BUILD, after=ALONE),
     long_tests("tools", 600, "tests/store tests/proxy/test_monitoring.py --ignore tests/store/test_placement.py"),
     long_tests("portable", 900, "tests/install/test_portable.py"),
     long_tests("products", 1500, "conformance/products"),
-    Step("patroni", 1200, "run on_patroni", needs=PROGRAMS),
+    Step("patroni", 1200, "run on_patroni", needs=BUILD),
 )
 
 

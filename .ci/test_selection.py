@@ -38,7 +38,7 @@ FILES = {
     HABITS: 'node.quorate("service", "create")',
     SAGAS: "from store.test_keys import fill\nPACKAGE = typescript_client()",
 }
-ALWAYS = {"install", "build", "size", "programs", "tidy"}
+ALWAYS = {"install", "build", "size", "tidy"}
 
 
 def digests(edits: Mapping[str, str]) -> Digests:
@@ -75,9 +75,9 @@ class Selection(unittest.TestCase):
         self.assertEqual(after([], "all").chosen, selection.choose([], PASSED, {}, [], {}).chosen)
 
     def test_a_named_suite_runs_unchanged_and_brings_its_build(self) -> None:
-        self.assertEqual(after([], "proxy").chosen, {"pytest": [RULES], "build": [WHOLE], "programs": [WHOLE]})
+        self.assertEqual(after([], "proxy").chosen, {"pytest": [RULES], "build": [WHOLE]})
         self.assertEqual(set(after([], "fmt").chosen), {"fmt"})
-        self.assertEqual(set(after([], "long").chosen), {"build", "programs"})
+        self.assertEqual(set(after([], "long").chosen), {"build"})
 
     def test_a_product_runs_its_tests_and_those_that_mention_it(self) -> None:
         plan = after([PROXY])
@@ -88,10 +88,9 @@ class Selection(unittest.TestCase):
     def test_the_store_the_lock_file_and_the_rig_run_the_tests_of_all_products(self) -> None:
         for file in (KV, "Cargo.lock", "tests/rig/cluster.py"):
             self.assertEqual(set(after([file]).chosen["pytest"]), ALL_TESTS)
-        self.assertLessEqual({"simulate", "slow_disk", "e2e", "suites"}, set(after([KV]).chosen))
+        self.assertLessEqual({"slow_disk", "e2e"}, set(after([KV]).chosen))
 
-    def test_a_crate_runs_the_simulations_and_the_tests_that_depend_on_it(self) -> None:
-        self.assertEqual(after(["crates/workflows/herd/src/lib.rs"]).chosen["simulate"], ["herd"])
+    def test_a_crate_runs_the_tests_that_depend_on_it(self) -> None:
         self.assertEqual(after(["crates/check/checker/src/lib.rs"]).chosen["tests"], ["quorate-checker", "quorate-herd"])
 
     def test_a_file_runs_the_tests_that_import_it_name_it_or_lie_beside_it(self) -> None:

@@ -83,6 +83,7 @@ def test_the_largest_values_evict_no_member(binary, folder, replication):
 
 
 @pytest.mark.quiet
+@pytest.mark.long
 @pytest.mark.parametrize("replication", ["chain", "consensus"])
 def test_the_longest_transactions_beside_the_largest_value_evict_no_member(binary, folder, replication):
     first, _, last, spare = cluster = raised(binary, folder, replication)

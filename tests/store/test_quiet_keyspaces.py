@@ -77,6 +77,7 @@ def creates_around_cancels(node, key):
         return sum(next(answers).endswith(b"\x18\x01") for _ in range(2))
 
 
+@pytest.mark.long
 def test_watchers_get_each_event_once_through_sleeps(cluster, watch):
     first, second, third = cluster
     watchers = [watch(number) for number in range(COUNT)]
