@@ -15,6 +15,8 @@ DEV=
 trap '[[ -n $DEV ]] && kill -KILL -- "-$DEV" 2>/dev/null' EXIT
 trap 'exit 130' INT TERM
 
+is_unchanged() { [[ " $CI_UNCHANGED " == *" $1 "* ]]; }
+
 # size BYTES_MAX
 size() {
     local bytes
@@ -167,6 +169,12 @@ suites() {
 # One of its tests waits until a token expires.
 rust_etcd_client() {
     conformance/on_cluster.py --binary "$BIN" --port $PORT --flag=--auth-token-ttl=3 conformance/etcd-client/run.sh
+}
+
+# Each protocol is simulated by the tests, too; here are those that users can run. `long` has many times the seeds.
+simulated() {
+    is_unchanged store || { "$BIN" simulate chain --seeds 2000 && "$BIN" simulate cluster --seeds 200; } || return 1
+    is_unchanged herd || "$BIN" simulate herd --seeds 500
 }
 
 # Licenses, bans and sources. Advisories are left out, since their database is not in any package registry.

@@ -155,6 +155,16 @@ def python(tree: Tree) -> Parts:
     return {WHOLE: tree.under("ruff.toml", "clients/python") | {file for file in tree.files if file.endswith(".py")}}
 
 
+def simulations(tree: Tree) -> Parts:
+    command = {file for file in tree.under("crates") if "simulat" in posixpath.basename(file) and "/src/" in file}
+
+    def of(name: str) -> set[str]:
+        folders = [crate.folder for crate in tree.crates.values() if crate.name == name]
+        return command | tree.sources(tree.with_dependencies(folders or tree.crates))
+
+    return {"store": of("quorate-checker"), "herd": of("quorate-herd-simulation")}
+
+
 def crate_tests(tree: Tree) -> Parts:
     def of(crate: Crate) -> set[str]:
         dependencies = tree.with_dependencies([*crate.dependencies, *crate.test_dependencies])

@@ -70,6 +70,7 @@ STEPS = (
     Step("bpf", 600, "run xtask bpf --check", inputs.under("crates/jlb", "xtask"), after=(Lane.NETWORK,)),
     # It compiles the tests, which lints them and all that they contain: see .cargo/rustc-wrapper.
     Step("clippy", 3600, "run lints", inputs.workspace, lane=Lane.COMPUTING),
+    Step("simulate", 3600, "run simulated", inputs.simulations, BUILD, Lane.COMPUTING),
     Step("e2e", 1800, "run etcd_end_to_end", inputs.store_and("conformance"), BUILD, Lane.ETCD),
     Step("pytest", 3600, 'run chosen_files "$@"', inputs.test_files, BUILD, after=(Lane.NETWORK,)),
     Step("tests", 2400, "run crate_tests", inputs.crate_tests, after=(Lane.NETWORK, Lane.COMPUTING, Lane.ETCD)),

@@ -88,9 +88,10 @@ class Selection(unittest.TestCase):
     def test_the_store_the_lock_file_and_the_rig_run_the_tests_of_all_products(self) -> None:
         for file in (KV, "Cargo.lock", "tests/rig/cluster.py"):
             self.assertEqual(set(after([file]).chosen["pytest"]), ALL_TESTS)
-        self.assertLessEqual({"slow_disk", "e2e"}, set(after([KV]).chosen))
+        self.assertLessEqual({"simulate", "slow_disk", "e2e"}, set(after([KV]).chosen))
 
-    def test_a_crate_runs_the_tests_that_depend_on_it(self) -> None:
+    def test_a_crate_runs_the_simulations_and_the_tests_that_depend_on_it(self) -> None:
+        self.assertEqual(after(["crates/workflows/herd/src/lib.rs"]).chosen["simulate"], ["herd"])
         self.assertEqual(after(["crates/check/checker/src/lib.rs"]).chosen["tests"], ["quorate-checker", "quorate-herd"])
 
     def test_a_file_runs_the_tests_that_import_it_name_it_or_lie_beside_it(self) -> None:

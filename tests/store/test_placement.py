@@ -112,6 +112,11 @@ def in_zones(cluster):
     return cluster.up()
 
 
+@pytest.mark.lenient
+def test_six_nodes_lose_a_zone_and_return_to_it(binary, folder):
+    lose_each_zone(in_zones(Cluster(binary, folder, 6)), "a")
+
+
 @pytest.mark.long
 @pytest.mark.root
 def test_six_distant_nodes_lose_each_zone_in_turn(binary, folder):

@@ -82,14 +82,8 @@ def test_the_shop_has_fewer_lines_than_on_temporal(file):
     assert len(FILES[file].splitlines()) < TEMPORAL_LINES
 
 
-@pytest.mark.parametrize(
-    ("language", "kills"),
-    [
-        (in_python, 6),
-        pytest.param(in_python, 200, marks=pytest.mark.long),
-        pytest.param(in_typescript, 200, marks=[pytest.mark.long, pytest.mark.needs("node", "npm")]),
-    ],
-)
+@pytest.mark.parametrize("kills", [6, pytest.param(200, marks=pytest.mark.long)])
+@pytest.mark.parametrize("language", [in_python, pytest.param(in_typescript, marks=pytest.mark.needs("node", "npm"))])
 def test_every_balance_is_right_while_workers_and_nodes_are_killed_and_a_build_is_deployed(binary, folder, chance, language, kills):
     shop = Shop(binary, folder, language)
     assert run(*shop.deploy("parcel"), environment=shop.environment) == "parcel 1"

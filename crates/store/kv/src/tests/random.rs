@@ -19,7 +19,7 @@ use crate::{layout, record::Record};
 /// A build without optimisation takes some 10 ms a seed.
 const SEEDS: u64 = match (cfg!(feature = "proofs"), cfg!(debug_assertions)) {
     (true, _) => 40_000,
-    (false, false) => 2_000,
+    (false, false) => 6_000,
     (false, true) => 1_000,
 };
 const COMMANDS: usize = 120;
