@@ -22,6 +22,7 @@ mkdir -p "$OUT/tmp"
 # Each test runs by itself. One that fails may leave its nodes running, on the ports that the next one needs.
 run_each() {
     for name; do
+        echo "=== RUN $name" >>"$OUT/log" # so that it fails if its program ends without a word
         TMPDIR=$OUT/tmp env -C "$SOURCE/tests/e2e" "$TEST" -test.v -test.timeout "${TEST_LIMIT_S}s" -test.run "^$name$" \
             -bin-dir "$BIN" -cert-dir "$SOURCE/integration/fixtures" >>"$OUT/log" 2>&1 </dev/null || pkill -KILL -f "^$BIN/etcd " || true
     done
