@@ -122,3 +122,32 @@ def test_a_node_gives_back_what_a_burst_took(binary, folder):
         taken = anonymous_mib(node) - before
         assert taken > 16
         until("the memory is back", lambda: anonymous_mib(node) - before < taken / 2, 60, pause_s=0.5)
+
+
+def test_a_slow_writer_neither_repeats_a_lull_nor_keeps_its_memory(binary, folder):
+    [node] = Cluster(binary, folder, 1).up()
+    node.quorate("keyspace", "create", "slow", "--prefix", "/slow/")
+    node.insist("put", "/slow/beat", "small")
+    before, value = anonymous_mib(node), b64("v" * 1000)
+    for _ in range(100):
+        node.call("kv/txn", success=[{"request_put": {"key": b64(f"/slow/{number}"), "value": value}} for number in range(100)])
+    taken = anonymous_mib(node) - before
+    assert taken > 16
+
+    def is_cut_within(seconds):
+        def oldest_segment():
+            return min(node.data.glob("keyspaces/*/log/*.wal"))
+
+        first, deadline = oldest_segment(), time.monotonic() + seconds
+        while oldest_segment() == first and time.monotonic() < deadline:
+            time.sleep(0.02)
+        return oldest_segment() != first
+
+    def is_cut_after_a_write():
+        time.sleep(0.5)  # between the last cut and its collection
+        node.call("kv/put", key=b64("/slow/beat"), value=b64("small"))
+        return is_cut_within(4)
+
+    assert is_cut_within(30)
+    assert not all(is_cut_after_a_write() for _ in range(4))  # on a slow disk, a write may still find the first lull unfinished
+    until("the memory is back", lambda: anonymous_mib(node) - before < taken / 2)

@@ -24,8 +24,10 @@ pub(super) struct Lull {
     last: u64,
     since: Instant,
     step: Step,
-    /// Whether the log has been long since memory was last given back. Another cut may have come before the lull.
+    /// Whether the log has been long since the last lull. Another cut may have come before this one.
     was_long: bool,
+    /// When the empty checkpoint was ordered, until its memory is given back. A write ends the lull, but not this.
+    released_at: Option<Instant>,
 }
 
 #[derive(Default, PartialEq, Eq)]
@@ -35,8 +37,6 @@ enum Step {
     Cut,
     /// A table drops the changes of a checkpoint at its next write or checkpoint, so an empty one follows.
     Release,
-    /// That was ordered at this time. The store's thread frees the changes before it writes that checkpoint.
-    Collect(Instant),
     Done,
 }
 
@@ -51,23 +51,22 @@ impl Lull {
     pub fn kept_bytes(&self, replica: &Replica) -> usize {
         match self.step {
             Step::Checkpoint | Step::Cut => replica.options.memory.kept_bytes(),
-            Step::Release | Step::Collect(_) | Step::Done => replica.options.memory.kept_bytes_at_rest(),
+            Step::Release | Step::Done => replica.options.memory.kept_bytes_at_rest(),
         }
     }
 
     /// Returns to the system what the checkpoint has made needless.
     pub fn give_back(&mut self, replica: &mut Replica, observation: &Observation, cx: &mut AdapterContext<'_, Role>) {
-        let is_stored = replica.member(cx).machine().table().checkpoints_waiting() == 0;
-        match self.step {
-            Step::Release if is_stored && order_checkpoint(replica, observation, cx).is_ok() => {
-                self.step = Step::Collect(cx.now);
-            }
-            Step::Collect(since) if is_stored && cx.now - since >= COLLECT_AFTER => {
-                // Without force, the allocator would return the pages only at a later call, which an idle node never makes.
-                mimalloc::collect(true);
-                (self.step, self.was_long) = (Step::Done, false);
-            }
-            _ => {} // too early or too late, or the next tick tries again
+        // The store's thread frees the changes before it writes the empty checkpoint.
+        if replica.member(cx).machine().table().checkpoints_waiting() > 0 {
+            return;
+        }
+        if self.step == Step::Release && order_checkpoint(replica, observation, cx).is_ok() {
+            (self.step, self.was_long, self.released_at) = (Step::Done, false, Some(cx.now));
+        }
+        if self.released_at.take_if(|since| cx.now - *since >= COLLECT_AFTER).is_some() {
+            // Without force, the allocator would return the pages only at a later call, which an idle node never makes.
+            mimalloc::collect(true);
         }
     }
 
