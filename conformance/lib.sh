@@ -15,7 +15,7 @@ FIRST=${ENDPOINTS%%,*}
 HOST=${FIRST%:*}
 PORT=${FIRST##*:}
 OUT=$CACHE/out/$SUITE
-# No suite may outlive this; each needs about a minute on etcd.
+# The limit of `recorded`. Each suite needs about a minute on etcd.
 SUITE_LIMIT_S=${SUITE_LIMIT_S:-600}
 rm -rf "$OUT" && mkdir -p "$OUT"
 
@@ -34,9 +34,9 @@ recorded() {
     timeout --kill-after=5 "$SUITE_LIMIT_S" "$@" >"$OUT/log" 2>&1 </dev/null || echo "exit status $?" >>"$OUT/log"
 }
 
-# judge FORMAT FILE: the verdict, and the end of the log when it is bad.
+# judge FORMAT FILE [EXPECTED_FAILURES]: the verdict, and the end of the log when it is bad.
 judge() {
-    if ! python3 "$HERE/../judge.py" --suite "$SUITE" --format "$1" --expected "$HERE/expected-failures.$KIND" "$2"; then
+    if ! python3 "$HERE/../judge.py" --suite "$SUITE" --format "$1" --expected "${3:-$HERE/expected-failures.$KIND}" "$2"; then
         echo "  (log: $OUT/log)"
         return 1
     fi

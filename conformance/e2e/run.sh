@@ -35,4 +35,4 @@ if [[ -n $FAILED && $(wc -l <<<"$FAILED") -le 3 ]]; then
     sed 's/.*/RETRIED &: it failed at the first try/' <<<"$FAILED"
     run_each $FAILED
 fi
-judge go "$OUT/log"
+judge go "$OUT/log" <(grep -sE "^(${ONLY:-.*})[ /]" "$HERE/expected-failures.$KIND")
