@@ -51,6 +51,7 @@ class Suite:
 
 
 BUILD = ("build",)
+OTHER_LANES = (Lane.NETWORK, Lane.COMPUTING, Lane.ETCD)
 STORE = ("crates/store", "crates/core", "crates/api/etcd", "crates/server")
 
 #: In the order in which they begin. A step of another lane than MAIN begins when the steps of MAIN above it have ended.
@@ -73,9 +74,10 @@ STEPS = (
     Step("simulate", 3600, "run simulated", inputs.simulations, BUILD, Lane.COMPUTING),
     Step("e2e", 1800, "run etcd_end_to_end", inputs.store_and("conformance"), BUILD, Lane.ETCD),
     Step("pytest", 3600, 'run chosen_files "$@"', inputs.test_files, BUILD, after=(Lane.NETWORK,)),
-    Step("tests", 2400, "run crate_tests", inputs.crate_tests, after=(Lane.NETWORK, Lane.COMPUTING, Lane.ETCD)),
-    Step("slow_disk", 900, "run slow_disk", inputs.store_and(), after=(Lane.NETWORK, Lane.COMPUTING)),
-    Step("regions", 200, "run distance --round-trips 70 300 --places all deciding --seconds 5", inputs.store_and("bench", "tests/rig"), BUILD),
+    Step("tests", 2400, "run crate_tests", inputs.crate_tests, after=OTHER_LANES),
+    Step("slow_disk", 900, "run slow_disk", inputs.store_and(), after=OTHER_LANES),
+    Step("regions", 200, "run distance --round-trips 70 300 --places all deciding --seconds 5", inputs.store_and("bench", "tests/rig"), BUILD,
+         after=OTHER_LANES),
 )
 
 #: Tests whose duration is unknown run in this order, so the folders with many short tests come last.

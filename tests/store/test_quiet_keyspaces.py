@@ -32,7 +32,7 @@ class Watcher:
         return found
 
 
-@pytest.fixture(params=[1, 2], ids=["one gateway", "two gateways"])
+@pytest.fixture(params=[pytest.param(1, marks=pytest.mark.long), 2], ids=["one gateway", "two gateways"])
 def cluster(binary, folder, request):
     settings = f"[bounds]\nprogress_ms = 200\nrequest_timeout_ms = 30000\nfailover_min_ms = 2000\ngateway_threads = {request.param}"
     cluster = Cluster(binary, folder, settings=settings).up()
@@ -77,7 +77,6 @@ def creates_around_cancels(node, key):
         return sum(next(answers).endswith(b"\x18\x01") for _ in range(2))
 
 
-@pytest.mark.long
 def test_watchers_get_each_event_once_through_sleeps(cluster, watch):
     first, second, third = cluster
     watchers = [watch(number) for number in range(COUNT)]
