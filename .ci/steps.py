@@ -147,7 +147,7 @@ LONG_STEPS = (
     long_tests("zones", 1200, "tests/store/test_placement.py"),
     long_tests("many_links", 600, "tests/tls/test_nodes.py"),
     long_tests("kubernetes", 1800, "-n 2 tests/kubernetes tests/etcd_setup"),
-    Step("soak", 9000, "run soak", needs=BUILD),
+    Step("soak", 9000, "run soak", needs=BUILD, after=ALONE),
     Step("on_disk", 1200, "run on_disk", after=ALONE),
     Step("distance", 900, "run distance", needs=BUILD, after=ALONE),
     Step("slow_node", 400, "run distance --slow-disk", needs=BUILD, after=ALONE),

@@ -8,6 +8,7 @@ import os
 import random
 import shutil
 import time
+from pathlib import Path
 
 import pytest
 from rig import TARGET, until
@@ -30,6 +31,12 @@ CALM_S = 5
 
 def described(stall):
     return f"{stall.load} stalled for {stall.ended - stall.began:.1f} s from {time.strftime('%H:%M:%S', time.gmtime(stall.began))}"
+
+
+def processor_ticks():
+    """Of the whole machine since it started: the ticks in which it was idle, and all."""
+    ticks = [int(field) for field in Path("/proc/stat").read_text().split()[1:9]]
+    return ticks[3] + ticks[4], sum(ticks)
 
 
 class Soak:
@@ -140,15 +147,19 @@ def test_all_products_hold_under_one_fault_after_the_other(binary, folder, pytes
         stack.callback(record.over.set)
         soak = Soak(stage, record, seed)
         record.say(f"{hours} hours with seed {seed}; the results go to {results}")
+        before = processor_ticks()
         try:
             soak.run(hours, pytestconfig.getoption("faults"))
+            idle, ticks = (now - then for now, then in zip(processor_ticks(), before, strict=True))
             soak.finish()
         finally:
             record.draw(soak.spans)
             (results / "events.json").write_text(stage.elder.request("GET /v1/events?limit=1000").text)
         report = {"hours": hours, "seed": seed, "faults": soak.counts, "successes": record.counts, "longest_stalls_s": soak.longest}
         report.update(wrong=record.wrongs, unexplained=soak.unexplained, growing=soak.grown() if hours >= GROWTH_JUDGED_FROM_HOURS else None)
-        report.update(faults_with_a_healthy_majority=soak.claims_judged, stalls_at_healthy_nodes=soak.forbidden)
+        report.update(faults_with_a_healthy_majority=soak.claims_judged, stalls_at_healthy_nodes=soak.forbidden, idle_percent=round(100 * idle / ticks))
         (results / "report.json").write_text(json.dumps(report, indent=2))
         print(json.dumps(report, indent=2))
-        assert not (report["wrong"] or report["unexplained"] or soak.forbidden or report["growing"]), f"see {results}"
+        assert not (report["wrong"] or report["unexplained"] or soak.forbidden or report["growing"]), (
+            f"see {results}; the processors were idle for {report['idle_percent']} % of the time"
+        )
