@@ -134,20 +134,22 @@ def test_a_slow_writer_neither_repeats_a_lull_nor_keeps_its_memory(binary, folde
     taken = anonymous_mib(node) - before
     assert taken > 16
 
-    def is_cut_within(seconds):
-        def oldest_segment():
-            return min(node.data.glob("keyspaces/*/log/*.wal"))
+    def oldest_segment():
+        return min(node.data.glob("keyspaces/*/log/*.wal"))
 
-        first, deadline = oldest_segment(), time.monotonic() + seconds
-        while oldest_segment() == first and time.monotonic() < deadline:
-            time.sleep(0.02)
-        return oldest_segment() != first
+    def wait_for_cut(patience_s):
+        first = oldest_segment()
+        until("the log is cut", lambda: oldest_segment() != first, patience_s, pause_s=0.02)
 
     def is_cut_after_a_write():
         time.sleep(0.5)  # between the last cut and its collection
         node.call("kv/put", key=b64("/slow/beat"), value=b64("small"))
-        return is_cut_within(4)
+        try:
+            wait_for_cut(4)
+        except TimeoutError:
+            return False
+        return True
 
-    assert is_cut_within(30)
+    wait_for_cut(30)
     assert not all(is_cut_after_a_write() for _ in range(4))  # on a slow disk, a write may still find the first lull unfinished
     until("the memory is back", lambda: anonymous_mib(node) - before < taken / 2)
