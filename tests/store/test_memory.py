@@ -150,6 +150,10 @@ def test_a_slow_writer_neither_repeats_a_lull_nor_keeps_its_memory(binary, folde
             return False
         return True
 
+    def is_memory_back_while_awake():
+        node.call("kv/put", key=b64("/slow/beat"), value=b64("small"))  # sleep would free the memory, too
+        return anonymous_mib(node) - before < taken / 2
+
     wait_for_cut(30)
     assert not all(is_cut_after_a_write() for _ in range(4))  # on a slow disk, a write may still find the first lull unfinished
-    until("the memory is back", lambda: anonymous_mib(node) - before < taken / 2)
+    until("the memory is back", is_memory_back_while_awake, 30, pause_s=1)
