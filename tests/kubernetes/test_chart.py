@@ -12,6 +12,7 @@ import pytest
 import yaml
 from rig import ROOT, Client, Network, Process, RefusedError, run, until
 from rig.namespaces import own_namespaces
+from rig.programs import from_conda
 
 from .kubelet import CHART, NAME_DELAY_S, NAMESPACE, POD_COUNT_MAX, Kubernetes, helm
 
@@ -28,6 +29,8 @@ EVERYTHING = [
 
 @pytest.fixture
 def kubernetes(binary, folder):
+    for name, package in (("kube-apiserver", "kubernetes-server"), ("helm", "kubernetes-helm")):
+        from_conda(name, package)  # the test's own network reaches no registry
     with own_namespaces(), Network(POD_COUNT_MAX) as network:
         yield Kubernetes(binary, folder, network)
 
