@@ -128,7 +128,7 @@ LONG_STEPS = (
     computing("store_histories", "cargo test --release -p quorate-kv --features proofs --lib random"),
     long_tests("migrate_large", 1800, "-rP tests/backup/test_migration.py"),
     long_tests("workflow_kills", 3600, "-rP tests/workflows/test_kills.py"),
-    long_tests("shop", 3600, "-rP tests/workflows/test_shop.py"),
+    long_tests("shop", 3600, "-n 0 -rP tests/workflows/test_shop.py"),
     computing("cluster_seeds", "run simulate cluster --seeds 20000", needs=BUILD),
     computing("herd_seeds", "run simulate herd --seeds 30000", needs=BUILD),
     long_tests("money", 3600, "-rP tests/workflows/test_money.py tests/workflows/test_failovers.py"),
