@@ -38,7 +38,7 @@ use can_lose::Presence;
 pub use can_lose::{CanLose, ZoneLoss};
 pub use chains::{ChainReport, Chains, Condition, MemberReport, OwnRows};
 pub(super) use own::HowAreYou;
-use own::{NodeStatus, OwnStatus};
+use own::{NodeStatus, OwnStatus, StoreStatus};
 use quorate_control::auth::Resource;
 pub(super) use round_trips::{Echo, RoundTrips};
 use round_trips::{RoundTripList, round_trips};
@@ -124,7 +124,7 @@ struct KeyspaceStatus {
     keyspace: KeyspaceRow,
     /// Null for the kind `quorum`, and if it has slept since its nodes started.
     keys: Option<u64>,
-    /// What one copy takes.
+    /// What its largest copy takes.
     bytes: Option<u64>,
     /// `None` if it has no quota.
     quota_bytes: Option<u64>,
@@ -251,16 +251,40 @@ impl Status {
 }
 
 impl KeyspaceStatus {
-    /// The size is that at the first of its nodes that knows it. Each request is served at one node, so the rates add up.
     fn of(keyspace: KeyspaceRow, quota_bytes: Option<u64>, answers: &[(u32, OwnStatus)]) -> Self {
         let store_at = |node: &u32| answers.iter().find(|(its, _)| its == node)?.1.stores.get(&keyspace.keyspace);
         let stores: Vec<_> = keyspace.nodes.iter().filter_map(store_at).collect();
+        Self::of_stores(keyspace, quota_bytes, &stores)
+    }
+
+    /// A copy may lag, and any that is over the quota raises the alarm, so the largest counts. Each request is served at one node, so the
+    /// rates add up.
+    fn of_stores(keyspace: KeyspaceRow, quota_bytes: Option<u64>, stores: &[&StoreStatus]) -> Self {
         let rates = Rates {
             reads_per_s: stores.iter().fold(0.0, |sum, store| sum + store.rates.reads_per_s),
             writes_per_s: stores.iter().fold(0.0, |sum, store| sum + store.rates.writes_per_s),
         };
         let keys = stores.iter().find_map(|store| store.keys);
-        let bytes = stores.iter().find_map(|store| store.bytes);
+        let bytes = stores.iter().filter_map(|store| store.bytes).max();
         Self { keyspace, keys, bytes, quota_bytes, rates }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_copy_that_lags_does_not_hide_that_the_keyspace_is_full() {
+        let row =
+            json!({"keyspace": 1, "name": "small", "prefix": "small/", "replication": "quorum", "nodes": [1, 2, 3]});
+        let row: KeyspaceRow = serde_json::from_value(row).expect("a row");
+        let mut stores = [Some(0), Some(21_000), None].map(|bytes| StoreStatus { bytes, ..StoreStatus::default() });
+        for _ in 0..stores.len() {
+            stores.rotate_left(1);
+            assert_eq!(KeyspaceStatus::of_stores(row.clone(), Some(20_000), &stores.each_ref()).bytes, Some(21_000));
+        }
     }
 }
